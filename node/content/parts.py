@@ -139,13 +139,13 @@ class ContentParts:
         )
         self.call_groups = groups = CallGroups(CALL_FAILED)
         delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
-        self.early_pins = early_pins = EarlyPins(consensus, client, ipfs, owned_pins)
+        self.early_pins = early_pins = EarlyPins(consensus, client, ipfs, parts.upload_pins)
         self.uploads = Uploads(
             consensus,
             pins,
             moves,
             trackers,
-            owned_pins,
+            parts.upload_pins,
             ipfs,
             space.account,
             groups,

@@ -8,7 +8,7 @@ A power failure can lose or tear each block that no finished sync covers. Invari
    is not mounted.
 3. Kubo then replaces no block file, because ``WriteThrough`` is off. So a durable block stays durable.
 4. A pin or a verification ends only after :meth:`Durability.covering`, when each block that it has read is
-   durable. Kubo records a pin before that, so ``node.tracker.ownership.unsynced_pins`` guards the gap.
+   durable. Kubo records a pin before that, so ``node.tracker.ownership.verdicts`` guards the gap.
 5. A sync after a failed one can succeed although data is lost. So a failure ends all syncs of this run of
    Kubo, and leaves the mark. From its next start, Kubo syncs by itself until the peer restarts. A bad disk
    then fails single writes, while each failure of the peer's syncs would cost a restart of Kubo.

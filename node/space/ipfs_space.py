@@ -85,7 +85,7 @@ class IPFSSpace:
             ipfs.disk.written.listen(self._note_write)
             ipfs.disk.collected.listen(self._note_collection)
             if parts.owned_pins:
-                parts.owned_pins.histories.write_refused.listen(self.note_full_folder)
+                parts.owned_pins.tables.write_refused.listen(self.note_full_folder)
             # The step waits for its own work, so that a caller need not wait for a pause after a failure.
             worker = Worker(
                 "ipfs-space", self._step, errors=CALL_FAILED, interval_s=0, retry=Backoff(0, 0)

@@ -31,7 +31,7 @@ from node.pinset.stored_state import look_up
 from node.tracker.daemon_state import DaemonState
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.integrity.verifier import Result
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.record_tables import RecordTables
 from node.tracker.ownership.size_record import COPY_TABLES, Size
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
@@ -64,14 +64,14 @@ class CopySizes:
     """The sizes of the copies on this peer's IPFS daemon. A program's store tells none."""
 
     _ipfs: IPFSDaemon
-    _owned_pins: OwnedPins
+    _tables: RecordTables
     _share: Share
     _operations: Operations
     _guard: CrashGuard
     _daemon: DaemonState
 
     def __post_init__(self) -> None:
-        self._record = self._owned_pins.histories.sizes
+        self._record = self._tables.sizes
         self._new: dict[bytes, None] = {}
         """The copies that were stored or read since the last step, and may lack a size."""
         self._told: dict[bytes, int] = {}
@@ -86,7 +86,7 @@ class CopySizes:
         self._worker = Worker("pin-sizes", self._step, queue_length=lambda: len(self._new))
         self.tasks = (self._worker,) if self._ipfs.has_daemon else ()
         self._operations.succeeded.listen(self._note_change)
-        self._owned_pins.histories.found.listen(self._note_found)
+        self._tables.found.listen(self._note_found)
         # A daemon that has stopped may return without the copies whose sizes are not recorded yet.
         self._daemon.stopped.listen(self._told.clear)
 
@@ -168,7 +168,7 @@ class CopySizes:
         Background reads skip each queued pin. A request skips only the pins that have failed or lack their
         root, because a stored pin is queued again after each write.
         """
-        copies = self._owned_pins.histories.record.copies_among(cids)
+        copies = self._tables.record.copies_among(cids)
         copies -= {
             cid
             for cid, each in self._operations.among(cids).items()
@@ -181,7 +181,7 @@ class CopySizes:
     def _is_recursive(self, cid: bytes) -> bool:
         if pin := self._share.state.get(cid):
             return bool(pin.max_depth)
-        entry = self._owned_pins.histories.record.get(cid)  # The pinset does not have a leftover.
+        entry = self._tables.record.get(cid)  # The pinset does not have a leftover.
         return entry is None or entry.mode != PinMode.DIRECT
 
     # -- measuring
@@ -272,7 +272,7 @@ class CopySizes:
         """
         cids = list(sizes)
         unfinished = self._operations.among(cids)
-        doubtful = self._owned_pins.histories.record.copies_among(
+        doubtful = self._tables.record.copies_among(
             [cid for cid in cids if cid in unfinished or not self._share.wanted(cid)]
         )
         with suppress_unless_outage():
@@ -283,7 +283,7 @@ class CopySizes:
 
     async def _read_group(self, cids: Collection[bytes]) -> None:
         """Read and record the sizes of ``cids``. Raises ``IPFSUnavailable``, but no error of one copy."""
-        deaths = self._owned_pins.damage.deaths
+        deaths = self._tables.damage.deaths
         # The verifier reads a pin under which the daemon has died, and then tells its size.
         modes = {cid: self._is_recursive(cid) for cid in cids if not deaths.count(cid)}
         sizes: dict[bytes, Size] = {}

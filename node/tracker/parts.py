@@ -13,6 +13,7 @@ from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.integrity.scrub import Scrub
 from node.tracker.interface import PinInfo, PinTracker
 from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.upload_pins import UploadPins
 from node.tracker.pinning.absences import Absences
 from node.tracker.pinning.unpin_evidence import MoveEvidence, TakesBack, Witnesses
 from node.tracker.tracker import IPFSTracker
@@ -37,6 +38,7 @@ class TrackerParts:
     evidence: Callable[[Witnesses, TakesBack | None], Sequence[MoveEvidence]] = lambda *_: ()
     """Builds the tasks that ask the new holders of moved pins. They are the arguments of ``tracker.run``."""
     owned_pins: OwnedPins | None = None
+    upload_pins: UploadPins | None = None
     absences: Absences | None = None
     sizes: CopySizes | None = None
     guard: CrashGuard | None = None
@@ -57,6 +59,7 @@ def parts_of(tracker: PinTracker) -> TrackerParts:
         tasks=tracker.tasks,
         evidence=lambda holders, take_back: [evidence(holders, take_back)],
         owned_pins=tracker.owned_pins,
+        upload_pins=tracker.upload_pins,
         absences=tracker.absences,
         sizes=tracker.sizes,
         guard=tracker.guard,

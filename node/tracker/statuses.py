@@ -8,6 +8,7 @@ from bisect import bisect_right
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias
 
@@ -22,9 +23,9 @@ from node.pinset.stored_state import look_up, pages_of
 from node.tracker import limits
 from node.tracker.daemon_state import DaemonState
 from node.tracker.interface import CLOCK_CID, QUEUED, USUAL, PinInfo, TrackerStatus
-from node.tracker.ownership.damage_marks import Mark
 from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS
+from node.tracker.ownership.verdicts import UNRECORDED, CopyState, Verdict
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
@@ -42,14 +43,14 @@ _NO_PIN: Final = Pin()
 _SCAN_PINS: Final = 64
 """Statuses that are created at once, in a millisecond or two."""
 _AT_ONCE_S: Final = 2.0
-"""The timeout for the IPFS daemon to report on a page of CIDs.
+"""The timeout for Kubo to report on a page of CIDs.
 A caller on another member waits 5 s or more."""
 
 _Page: TypeAlias = tuple[list[PinInfo], bytes]
 
 
 class _Asked(NamedTuple):
-    """What the tracker knew about a CID before it asked the daemon."""
+    """What the tracker knew about a CID before it asked Kubo."""
 
     cid: bytes
     pin: Pin | None
@@ -108,43 +109,37 @@ class Statuses:
     _clock: Callable[[], int]
     _peername: str
 
+    def __post_init__(self) -> None:
+        self._verdicts = self._owned_pins.verdicts
+
     # -- one CID
 
     async def status(self, cid: bytes) -> PinInfo:
-        """Return the status of ``cid``. If it depends on the daemon, ask the daemon."""
+        """Return the status of ``cid``. If it depends on Kubo, ask Kubo."""
         try:
             await until_loaded(self._consensus, [cid])
         except NotReady as error:
             info = self.info(cid, None, None)
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=str(error))
-        info = self._checked(await self._status(cid))
+        info = await self._status(cid)
         if info.status & (TrackerStatus.PIN_QUEUED | TrackerStatus.PINNING):
             self._hurry()  # The caller may be waiting for this pin.
         return info
 
-    def _checked(self, info: PinInfo) -> PinInfo:
-        """Return ``info``, with a changed status if the copy is or may be damaged."""
-        if info.status == TrackerStatus.PINNED and not self._owned_pins.damage.is_open:
-            error = "the record of pins is not open"
-            return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=error)
-        return self.with_damage(info)
-
     def with_damage(self, info: PinInfo) -> PinInfo:
-        """Return ``info``, unless the copy is damaged or suspect."""
+        """Return ``info``, with an error if the copy is damaged. Kubo need not pin it."""
         try:
-            return self._with_mark(info, self._owned_pins.damage.get(info.cid))
+            return self._with_verdict(info, self._verdicts.marked_among([info.cid]).get(info.cid))
         except StorageError as error:
             return replace(info, status=TrackerStatus.CLUSTER_ERROR, error=str(error))
 
-    def _with_mark(self, info: PinInfo, mark: Mark | None) -> PinInfo:
-        if mark is None or self._share.wanted(info.cid) is None:
+    def _with_verdict(self, info: PinInfo, copy: CopyState | None) -> PinInfo:
+        """Return ``info``, with another status if the copy does not count."""
+        if copy is None or copy.since is None or self._share.wanted(info.cid) is None:
             return info
-        if mark.error:
-            return replace(info, status=TrackerStatus.PIN_ERROR, error=mark.error, since=mark.since)
-        if info.status == TrackerStatus.PINNED:
-            error = self._owned_pins.damage.unchecked.get(info.cid, "")
-            status = TrackerStatus.PIN_ERROR if error else TrackerStatus.PINNING
-            return replace(info, status=status, error=error, since=mark.since)
+        if copy.verdict is Verdict.DAMAGED or info.status == TrackerStatus.PINNED:
+            status = TrackerStatus.PIN_ERROR if copy.error else TrackerStatus.PINNING
+            return replace(info, status=status, error=copy.error, since=copy.since)
         return info
 
     async def _status(self, cid: bytes) -> PinInfo:
@@ -159,7 +154,8 @@ class Statuses:
             except IPFSError as error:
                 if pin and await self._concerns_one_cid(error):
                     info = self.info(cid, pin, None)
-                    return replace(info, status=TrackerStatus.PIN_ERROR, error=str(error))
+                    info = replace(info, status=TrackerStatus.PIN_ERROR, error=str(error))
+                    return self.with_damage(info)
                 outage = str(error)
         info = self._concluded(
             asked, self._operations.get(cid), held.mode if held else None, outage
@@ -174,16 +170,22 @@ class Statuses:
     def _concluded(
         self, asked: _Asked, after: Operation | None, mode: PinMode | None, outage: str
     ) -> PinInfo:
-        """Derive the status from the daemon's pin ``mode``. ``after`` is the operation after the response."""
+        """Derive the status from Kubo's pin ``mode``. ``after`` is the operation after the response."""
         cid, pin, before, _ = asked
         if operation := after or before:
             pin = self._share.state.get(cid)
-        is_held = bool(asked.is_current(after) and pin and covers(mode, pin))
-        is_held = is_held and self._owned_pins.histories.unsynced.may_count(cid)
-        return self.info(cid, pin, operation, is_held=is_held, outage=outage)
+        info = partial(self.info, cid, pin, operation, outage=outage)
+        if not (asked.is_current(after) and pin and covers(mode, pin)):
+            return self.with_damage(info())
+        try:
+            copy = self._verdicts.of(cid)
+        except StorageError as error:
+            return replace(info(), status=TrackerStatus.CLUSTER_ERROR, error=str(error))
+        # An unrecorded pin shows as missing, so that the tracker queues it, and then has it verified.
+        return self._with_verdict(info(is_held=copy is not UNRECORDED), copy)
 
     async def _concerns_one_cid(self, error: IPFSError) -> bool:
-        """Tell whether the daemon works despite ``error``, as it does if a denylist names the CID."""
+        """Tell whether Kubo works despite ``error``, as it does if a denylist names the CID."""
         if not isinstance(error, IPFSUnavailable):
             with suppress(IPFSError), short_question():
                 await self._ipfs.identity()
@@ -207,9 +209,9 @@ class Statuses:
     # -- many CIDs
 
     async def at_once(self, cids: Sequence[bytes]) -> list[PinInfo]:
-        """Return :meth:`status` for each of a page of ``cids``, with few requests to the daemon.
+        """Return :meth:`status` for each of a page of ``cids``, with few requests to Kubo.
 
-        Return nothing if the daemon fails or is slow, for a store, and while this peer loads its pinset.
+        Return nothing if Kubo fails or is slow, for a store, and while this peer loads its pinset.
         ``status`` then finds the reason.
         """
         if not (self._ipfs.is_store or may_lack_pins(self._consensus, cids)):
@@ -229,8 +231,7 @@ class Statuses:
         modes = {} if outage else await self._modes(list(filter(self._depends_on_daemon, page)))
         after = self._operations.among(cids)
         infos = {
-            a.cid: self._checked(self._concluded(a, after.get(a.cid), modes.get(a.cid), outage))
-            for a in page
+            a.cid: self._concluded(a, after.get(a.cid), modes.get(a.cid), outage) for a in page
         }
         changed = [asked.cid for asked in page if not asked.is_current(after.get(asked.cid))]
         for cid, info in infos.items():
@@ -241,7 +242,7 @@ class Statuses:
         return infos, changed
 
     async def _modes(self, page: Sequence[_Asked]) -> dict[bytes, PinMode]:
-        """Return the modes of the daemon's pins in ``page``. One call checks all expected recursive pins."""
+        """Return the modes of Kubo's pins in ``page``. One call checks all expected recursive pins."""
         usual = [a.cid for a in page if a.pin and a.pin.max_depth and a.operation is None]
         are_pinned = usual and await self._ipfs.are_pinned(usual)
         modes = dict.fromkeys(usual if are_pinned else (), PinMode.RECURSIVE)
@@ -252,7 +253,7 @@ class Statuses:
     ) -> AsyncGenerator[list[PinInfo]]:
         """Yield the ``wanted`` statuses, and an empty page now and then.
 
-        The pinset is read only for a usual status, and during an outage. With ``is_fresh``, the daemon
+        The pinset is read only for a usual status, and during an outage. With ``is_fresh``, Kubo
         lists its pins first, if a ``wanted`` status depends on that. Without ``with_pins``, the status
         of a queued or failed pin may lack its ``pin``. Raises ``NotReady`` while loading.
         """
@@ -327,14 +328,13 @@ class Statuses:
 
     def _page(self, wanted: TrackerStatus, after: bytes, scan: _Scan | None, outage: str) -> _Page:
         """Return statuses of CIDs that follow ``after``, and the CID up to which that is all."""
-        lost, damage = self._comparisons.lost, self._owned_pins.damage
         others = self._others(wanted, after)
         most = min(_SCAN_PINS, limits.PAGE_PINS)
         last = others[most - 1] if len(others) >= most else AFTER_ALL_CIDS
         values, last = scan.take(after, last) if scan else ({}, last)
         cids = sorted({*values, *(cid for cid in others if cid <= last)})
-        operations, lacking = self._operations.among(cids), lost.among(cids)
-        marks = damage.among(cids)
+        operations, lacking = self._operations.among(cids), self._comparisons.lost.among(cids)
+        marked = self._verdicts.marked_among(cids)
         state, infos = self._share.state, []
         if scan is None or scan.state is not state:
             values = {}
@@ -343,7 +343,7 @@ class Statuses:
             operation = operations.get(cid)
             is_held = not outage and (operation.is_held if operation else cid not in lacking)
             info = self.info(cid, pin, operation, is_held=is_held, outage=outage)
-            infos.append(self._with_mark(info, marks.get(cid)))
+            infos.append(self._with_verdict(info, marked.get(cid)))
         mask = int(wanted)
         return [info for info in infos if mask & int(info.status)], last
 
@@ -358,11 +358,11 @@ class Statuses:
         is_held: bool = False,
         outage: str = "",
     ) -> PinInfo:
-        """Return the status of ``cid``. ``is_held`` tells whether the daemon's pin covers ``pin``."""
+        """Return the status of ``cid``. ``is_held`` tells whether Kubo's pin covers ``pin``."""
         since = pin.timestamp if pin is not None else None
         error, attempts = "", 0
         if is_held and operation and operation.is_queued_pin and pin:
-            operation = None  # The daemon holds the content already, so the worker will do nothing.
+            operation = None  # Kubo holds the content already, so the worker will do nothing.
         if operation is not None:
             status, since = self._status_during(operation, pin), operation.since
             if status != TrackerStatus.REMOTE:

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
+from functools import partial
 from pathlib import Path
 from time import time_ns
 from typing import Final
@@ -15,6 +16,7 @@ from node.config.settings import TrackerConfig
 from node.consensus import Consensus
 from node.errors import Cause
 from node.ipfs.daemon import IPFSDaemon
+from node.pinlist.owner_mark import NAME_PREFIX
 from node.pinset.pin_clock import PinClock
 from node.tracker.copy_sizes import CopySizes
 from node.tracker.daemon_state import DaemonState
@@ -25,8 +27,13 @@ from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
 from node.tracker.limits import STEADY_RETRY
 from node.tracker.ownership.damage_marks import DamageMarks
-from node.tracker.ownership.owned_pins import MARKS_LOST, OwnedPins
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.pin_search import PinSearch
 from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.ownership.record_tables import RecordTables
+from node.tracker.ownership.upload_holds import UploadHolds
+from node.tracker.ownership.upload_pins import UploadPins
+from node.tracker.ownership.verdicts import MARKS_LOST, Verdicts
 from node.tracker.pinning.absences import Absences
 from node.tracker.pinning.daemon_comparison import DaemonComparisons
 from node.tracker.pinning.operation_queue import Operations
@@ -73,34 +80,37 @@ class IPFSTracker:
         self._consensus = consensus
         self._ipfs = ipfs
         self._account = account
-        self._record_path = record
-        self._is_inline = inline
         scratch = record.parent
         self.daemon = daemon = DaemonState(ipfs)
         self._share = share = Share(consensus.peer_id, ipfs)
         self._operations = operations = Operations(scratch, daemon.report_loss)
         self.pin_clock = pin_clock = PinClock(clock)
         self.damage = DamageMarks(clock, config.scrub_interval_s)
-        histories = PinsetHistories(
-            consensus, ipfs, self.damage, scratch, share.catch_up, share.review, clock
-        )
-        self.absences = Absences(consensus, histories, share, daemon, clock, pin_clock)
+        self.tables = tables = RecordTables(consensus, share, self.damage)
+        self._open_record = partial(tables.open, record, inline=inline)
+        holds, pin_name = UploadHolds(), f"{NAME_PREFIX}{consensus.peer_id}"
+        self.verdicts = verdicts = Verdicts(ipfs, tables, holds, share, scratch)
+        self.histories = histories = PinsetHistories(consensus, ipfs, tables, holds, share, clock)
+        self.absences = Absences(consensus, tables, histories, share, daemon, clock, pin_clock)
+        review = self.absences.review_kept
         self.owned_pins = owned = OwnedPins(
-            histories, ipfs, account, share.catch_up, self.absences.review_kept, scratch
+            tables, histories, verdicts, holds, ipfs, account, pin_name, share.catch_up, review
         )
+        self.upload_pins = UploadPins(owned, ipfs, share.catch_up, review)
         self._scheduler = scheduler = Scheduler(
             owned, ipfs, account, config, share, operations, daemon, sources, scratch, pin_clock
         )
         self.moved_pins = scheduler.moved_pins
+        search = PinSearch(ipfs, tables, verdicts, pin_name)
         self._comparisons = comparisons = DaemonComparisons(
-            consensus, histories, ipfs, share, operations, scheduler, daemon, scratch
+            consensus, owned, search, ipfs, share, operations, scheduler, daemon, scratch
         )
         hurry = scheduler.pin_batches.hurry
         self._statuses = Statuses(
             consensus, ipfs, owned, share, operations, comparisons, daemon, hurry, clock, peername
         )
         watch = DaemonWatch(consensus, ipfs, histories, comparisons, daemon, scheduler)
-        verifier = Verifier(ipfs, share, self.damage, histories.unsynced)
+        verifier = Verifier(ipfs, share, self.damage, verdicts)
         self.retry_refused = scheduler.retry_refused
         self.guard = verifier.guard
         self._healer = healer = Healer(
@@ -108,6 +118,7 @@ class IPFSTracker:
         )
         self.scrub = Scrub(
             healer,
+            tables,
             histories,
             share,
             operations,
@@ -119,11 +130,11 @@ class IPFSTracker:
             pin_clock=pin_clock,
             pace=lambda: Pace(consensus.raft),
         )
-        self.sizes = CopySizes(ipfs, owned, share, operations, verifier.guard, daemon)
+        self.sizes = CopySizes(ipfs, tables, share, operations, verifier.guard, daemon)
         ipfs.sized.listen(self.sizes.note_size)
         verifier.finished.listen(self.sizes.note_verification)
         share.changed.listen(self._follow)
-        daemon.stopped.listen(owned.made.clear)
+        daemon.stopped.listen(verdicts.forget_new_pins)
         ipfs.gate.planned = self._planned
         self._opened = AsyncExitStack()
         self._start = Worker("tracker-start", self._prepare, errors=(), retry=STEADY_RETRY)
@@ -135,7 +146,7 @@ class IPFSTracker:
 
     def _catch_up(self) -> None:
         """Queue the operations for all applied writes now. In a burst, the tracker takes them late."""
-        if self.owned_pins.histories.has_entered.is_set():  # A replayed log needs no plans.
+        if self.histories.has_entered.is_set():  # A replayed log needs no plans.
             self._share.catch_up()
 
     def _planned(self) -> list[bytes]:
@@ -188,7 +199,7 @@ class IPFSTracker:
                 stack.enter_context(self._share.following(changes))
                 await self._start.run_until_success()  # This opens the record.
                 nursery = await stack.enter_async_context(trio.open_nursery())
-                nursery.start_soon(self.owned_pins.histories.record.stop_at_damage)
+                nursery.start_soon(self.tables.record.stop_at_damage)
                 # Statuses need the comparisons before the first sync.
                 nursery.start_soon(run_all, self._comparisons.tasks)
                 nursery.start_soon(self.scrub.run)
@@ -202,17 +213,19 @@ class IPFSTracker:
             self.daemon.outage = "the pin tracker does not run"
             self._operations.close()
             await self._comparisons.lost.aclose()
+            await self.verdicts.aclose()
 
     async def _prepare(self) -> None:
         """Open the record. If it is open already, record the history of the pinset in it."""
         try:
             if self.damage.is_open:
-                await self.owned_pins.restore_marks(self._share)
-                await self.owned_pins.histories.enter_history()
+                await self.verdicts.restore_marks()
+                await self.histories.enter_history()
             else:
-                opening = self.owned_pins.open(self._record_path, inline=self._is_inline)
-                await self._opened.enter_async_context(opening)
-                if self.owned_pins.histories.record.has_lost_marks:
+                await self._opened.enter_async_context(
+                    self._open_record(can_verify=self._ipfs.can_verify)
+                )
+                if self.tables.record.has_lost_marks:
                     self.daemon.outage = MARKS_LOST
         except StorageError as error:
             # The peer is already voting, so a full disk must not stop it.
@@ -318,7 +331,7 @@ class IPFSTracker:
         """Queue the pins of ``page`` that the daemon has lost. Some may have been the operator's."""
         lost = [info.cid for info in page if info.status == TrackerStatus.UNEXPECTEDLY_UNPINNED]
         with suppress(StorageError):  # The marks stay in memory.
-            await self.owned_pins.note_lost(lost)
+            await self.verdicts.note_lost(lost)
         for cid in lost:
             self._scheduler.plan(cid, self._share.wanted(cid))
 
@@ -335,10 +348,9 @@ class IPFSTracker:
         """See ``Verifies.verify``."""
         return await self._healer.verify(cids, max_age_s=max_age_s, wait_s=wait_s, heals=heals)
 
-    def has_made(self, cid: bytes) -> bool:
-        """See ``Verifies.has_made``."""
-        self._share.catch_up()
-        return cid in self.owned_pins.made
+    def is_newly_pinned(self, cid: bytes) -> bool:
+        """See ``Verifies.is_newly_pinned``."""
+        return self.verdicts.is_newly_pinned(cid)
 
     async def resume_checks(self, cids: Sequence[bytes]) -> None:
         """See ``ResumesChecks.resume_checks``."""
@@ -352,14 +364,14 @@ class IPFSTracker:
         self.absences.follow(before, ops)
         if ops is None:
             self._comparisons.doubt()
-            self.owned_pins.made.clear()
+            self.verdicts.forget_new_pins()
             self._scheduler.plan_running()
             return
         wanted: dict[bytes, Pin | None] = {}
         for op in ops:
             if op.type in _PIN_TYPES:
                 is_wanted = op.type == LogOpType.PIN and self._share.contains(op.subject)
-                self.owned_pins.note_write(op.subject.cid)
+                self.verdicts.note_write(op.subject.cid)
                 wanted[op.subject.cid] = op.subject if is_wanted else None
         if self._account.is_enforced:
             removed = [op.subject.cid for op in ops if op.type == LogOpType.UNPIN]

@@ -71,7 +71,7 @@ class Verifies(Protocol):
         """
         ...
 
-    def has_made(self, cid: bytes) -> bool:
+    def is_newly_pinned(self, cid: bytes) -> bool:
         """Tell whether this tracker pinned ``cid`` after the latest write of its pin. False if in doubt."""
         ...
 

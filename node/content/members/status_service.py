@@ -103,7 +103,8 @@ async def own_statuses(tracker: PinTracker, cids: Sequence[bytes], *, waits: boo
     if not isinstance(tracker, Verifies):
         return list(map(Settled, infos))
     return [
-        Settled(i, i.status == TrackerStatus.PINNED and not tracker.has_made(i.cid)) for i in infos
+        Settled(i, i.status == TrackerStatus.PINNED and not tracker.is_newly_pinned(i.cid))
+        for i in infos
     ]
 
 

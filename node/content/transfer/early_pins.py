@@ -5,7 +5,7 @@ An early pin is only a head start, and no upload depends on it. Invariants:
 
 1. A holder pins early only on a managed Kubo, and only a CID that has no pin there. It tries once,
    for at most ``BATCH_S``.
-2. ``OwnedPins.keep`` makes the pin, as for an upload at this peer. If no commit follows, it is removed.
+2. ``UploadPins.keep`` makes the pin, as for an upload at this peer. If no commit follows, it is removed.
    So a holder with ``unpin_disable`` makes none.
 3. The holder's report is still the only evidence, and it needs the committed pin.
 """
@@ -25,7 +25,7 @@ from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.codecs import CID, EMPTY
 from node.rpc.remote_method import Method, RemoteMethod
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.upload_pins import UploadPins
 from node.work.queue import WorkQueue
 from raft_over_libp2p.errors import RaftError
 
@@ -45,12 +45,12 @@ class EarlyPins:
         consensus: Consensus,
         client: RpcClient,
         ipfs: IPFSDaemon,
-        owned_pins: OwnedPins | None,
+        upload_pins: UploadPins | None,
     ) -> None:
         self._consensus = consensus
         self._client = client
         self._ipfs = ipfs
-        self._owned_pins = owned_pins
+        self._upload_pins = upload_pins
         self._queue = WorkQueue[bytes]("early-pins", self._pin, max_keys=_AT_ONCE, at_once=_AT_ONCE)
         self.tasks = (self._queue,)
 
@@ -65,23 +65,23 @@ class EarlyPins:
 
     async def ask(self, holders: Sequence[PeerID], cid: bytes) -> None:
         """Tell ``holders``, which have the blocks, that a pin of ``cid`` follows. Failures do not matter."""
-        owned_pins = self._owned_pins if self._ipfs.is_managed else None
-        if owned_pins and len(owned_pins.histories.holds.running) == 1:  # No other upload runs.
+        upload_pins = self._upload_pins if self._ipfs.is_managed else None
+        if upload_pins and len(upload_pins.holds.running) == 1:  # No other upload runs.
             call = partial(PIN_EARLY.call, self._client, argument=cid, timeout_s=COMMIT_WAIT_S)
             await ask_all([peer for peer in holders if peer != self._consensus.peer_id], call)
 
     async def _pin(self, cids: list[bytes]) -> None:
-        [cid], owned_pins = cids, self._owned_pins
-        if owned_pins is None:
+        [cid], upload_pins = cids, self._upload_pins
+        if upload_pins is None:
             return
 
         async def try_once(_cid: bytes) -> bool:
-            await owned_pins.pin_uploads(cids)
+            await upload_pins.pin_uploads(cids)
             return True  # Otherwise ``keep`` would insist, and could replace the operator's direct pin.
 
         with suppress(RaftError):  # The tracker's own attempt shows any error that lasts.
             if cid not in pinset_of(self._consensus):
-                async with owned_pins.keep(cid, try_once):
+                async with upload_pins.keep(cid, try_once):
                     with trio.move_on_after(COMMIT_WAIT_S):
                         while cid not in pinset_of(self._consensus):  # noqa: ASYNC110 - a poll
                             await trio.sleep(_POLL_S)

@@ -3,7 +3,7 @@
 ``node.ipfs.importer`` or ``car_import`` puts the blocks on this peer's IPFS daemon, whose own garbage
 collection may remove them at any moment. :meth:`Uploads.store` does the rest, with these invariants:
 
-1. A pin is committed only while ``OwnedPins.keep`` has the whole content pinned on this daemon.
+1. A pin is committed only while ``UploadPins.keep`` has the whole content pinned on this daemon.
 2. That pin is kept until this peer's pinset has the committed pin. From then on the tracker keeps it
    until the holders have the content, whatever becomes of the upload.
 3. Success needs evidence: ``replication_factor_min`` holders report this version of the pin as stored.
@@ -22,7 +22,7 @@ collection may remove them at any moment. :meth:`Uploads.store` does the rest, w
 9. Nothing is committed before this daemon was found to have each block. Sending all blocks shows that.
    If the upload fails earlier, the same check tells whether missing blocks are the cause.
 
-With a program's own tracker there is no ``OwnedPins``. The reports of the holders are then the only
+With a program's own tracker there is no ``UploadPins``. The reports of the holders are then the only
 evidence, also for a local upload.
 """
 
@@ -59,7 +59,7 @@ from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.rpc.asking import call_each
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.upload_pins import UploadPins
 from node.work.call_groups import MAX_GROUP_ITEMS, CallGroups
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
@@ -101,7 +101,7 @@ class Uploads:
     _pins: ClusterPins
     _moves: Moves
     _trackers: MemberTrackers
-    _owned_pins: OwnedPins | None
+    _upload_pins: UploadPins | None
     _ipfs: IPFSDaemon
     _account: SpaceAccount
     _groups: CallGroups
@@ -229,9 +229,9 @@ class Uploads:
         if isinstance(error, OutcomeUnknown):  # The status must tell of the damage.
             await upload.confirmation.verify([self._consensus.peer_id])
             return error
-        if self._owned_pins and not self._pins.find(content.cid):
+        if self._upload_pins and not self._pins.find(content.cid):
             with trio.move_on_after(_RELEASE_S):  # Kubo removes no block of the temporary pin.
-                while self._owned_pins.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
+                while self._upload_pins.is_recorded(content.cid):  # noqa: ASYNC110 - nothing tells when
                     await trio.sleep(_RELEASE_S / 50)
         if await content.remove_altered():
             return AlteredBlock(
@@ -248,7 +248,7 @@ class Uploads:
         is_local: bool,
         timeout_s: float,
     ) -> Pin:
-        is_safe_here = is_local and self._owned_pins is not None
+        is_safe_here = is_local and self._upload_pins is not None
         async with AsyncExitStack() as kept:
             # The stored pin may need more holders than the request.
             expected = self._pins.decided(pin, self._pins.find(pin.cid), amend)
@@ -288,14 +288,14 @@ class Uploads:
         in sync waits in ``keep`` first, and chooses the holders afterwards.
         """
         keeping: AbstractAsyncContextManager[None] = nullcontext()
-        if owned_pins := self._owned_pins:
-            together = partial(self._groups.join, "keep", owned_pins.pin_uploads)
-            keeping = owned_pins.keep(pin.cid, together if upload.content.is_tiny else None)
+        if upload_pins := self._upload_pins:
+            together = partial(self._groups.join, "keep", upload_pins.pin_uploads)
+            keeping = upload_pins.keep(pin.cid, together if upload.content.is_tiny else None)
         send = partial(self._send, pin, upload, is_local=is_local, is_pinned=True)
         if is_local or not (upload.content.small and self._consensus.raft.is_in_sync):
             await kept.enter_async_context(keeping)
             # The temporary pin now protects all blocks of the request, so a collection need not wait for it.
-            is_covered = owned_pins and upload.is_only_root and self._ipfs.is_managed
+            is_covered = upload_pins and upload.is_only_root and self._ipfs.is_managed
             with self._ipfs.gate.upload_aside() if is_covered else nullcontext():
                 return await send()
         sent: list[Pin | Exception] = []

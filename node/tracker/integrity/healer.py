@@ -141,7 +141,7 @@ class Healer:
         self.tasks = (review, self._suspects, self._failed_pins.queue, self._queue, self._replacer)
         """Start these tasks only after the pinset is in sync with a leader."""
         self._verifier.finished.listen(self._note_result)
-        self._owned_pins.changed.listen(self._note_change)
+        self._owned_pins.verdicts.changed.listen(self._note_change)
         self._operations.succeeded.listen(self._note_idle)
         self._daemon.stopped.listen(self._note_stop)
 

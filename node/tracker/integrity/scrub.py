@@ -35,6 +35,7 @@ from node.tracker.integrity.scrub_record import NEVER, UNSYNCED_S, Outcome, Scru
 from node.tracker.interface import PinInfo, TrackerStatus
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
+from node.tracker.ownership.record_tables import RecordTables
 from node.tracker.pinning.operation import Operation
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.share import Share
@@ -104,6 +105,7 @@ class Scrub:
     """The scrub of one tracker."""
 
     _healer: Healer
+    _tables: RecordTables
     _histories: PinsetHistories
     _share: Share
     _operations: Operations
@@ -120,7 +122,7 @@ class Scrub:
 
     def __post_init__(self) -> None:
         self._round_s = ROUND_FRACTION * (self.interval_s or _RECHECK_INTERVAL_S)
-        self._damage = self._histories.damage
+        self._damage = self._tables.damage
         self._recheck = self._damage.recheck
         self._record: ScrubRecord | None = None
         self._size_pins = 1
@@ -186,9 +188,9 @@ class Scrub:
                     await record.close()
 
     async def _begin(self) -> ScrubRecord:
-        record = ScrubRecord(self._histories.record, self.clock)
+        record = ScrubRecord(self._tables.record, self.clock)
         if self.interval_s:
-            await self._histories.record.note_stored()
+            await self._tables.record.note_stored()
         await record.begin()
         self._suspect_since_s = min(self._suspect_since_s, record.closed_at_s - UNSYNCED_S)
         self._record = record

@@ -27,7 +27,7 @@ from node.pinset.stored_state import look_up
 from node.rpc.errors import causes_of
 from node.tracker.integrity.crash_guard import CrashGuard
 from node.tracker.ownership.damage_marks import DamageMarks
-from node.tracker.ownership.unsynced_pins import UnsyncedPins
+from node.tracker.ownership.verdicts import Verdicts
 from node.tracker.share import Share
 from node.tracker.verification import DAMAGED, NO_PIN, Finding, Verification
 from node.work.notice import Notice
@@ -88,14 +88,15 @@ class Verifier:
     """Runs verifications on request. The caller gets each error as a result, and decides about a retry."""
 
     def __init__(
-        self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks, unsynced: UnsyncedPins
+        self, ipfs: IPFSDaemon, share: Share, damage: DamageMarks, verdicts: Verdicts
     ) -> None:
         self.finished: Notice[bytes, Result] = Notice()
         self.guard = CrashGuard(ipfs, damage.deaths)
         self._ipfs = ipfs
         self._share = share
         self._damage = damage
-        self._unsynced = unsynced
+        self._verdicts = verdicts
+        self.is_recursive = verdicts.is_recursive
         self._jobs: dict[bytes, _Job] = {}
         queue = partial(WorkQueue[bytes], errors=(), max_keys=_MAX_JOBS)
         self._groups = queue(
@@ -161,11 +162,6 @@ class Verifier:
     def is_busy(self, cid: bytes) -> bool:
         """Tell whether a verification of ``cid`` waits or runs."""
         return cid in self._jobs
-
-    def is_recursive(self, cid: bytes) -> bool:
-        """Tell whether the copy of ``cid`` covers more than its root. That of an upload does."""
-        pin = self._share.state.get(cid)
-        return pin is None or bool(pin.max_depth) or self._ipfs.is_store
 
     def forget(self, cid: bytes) -> None:
         """Void what was found about ``cid``, because its pin or its blocks have changed."""
@@ -270,11 +266,9 @@ class Verifier:
             raise
         if fault is None:
             await damage.deaths.forget(cid)
-            if not result.is_recursive and damage.get(cid):
-                await self._unsynced.note_root_only(cid)
-            if result.is_recursive or not self.is_recursive(cid):  # The pin may have changed.
-                result.has_healed = bool(damage.error_of(cid))
-                await damage.clear(cid)
+            result.has_healed = await self._verdicts.note_whole(
+                cid, is_recursive=result.is_recursive
+            )
             if not is_pinned:
                 raise IPFSError(NO_PIN, Cause.NO_PIN)
             result.verification = Verification(

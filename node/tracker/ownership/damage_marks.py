@@ -1,10 +1,11 @@
-"""Remembers which copies of this peer are damaged, or must be verified before they count.
+"""Stores which copies of this peer are damaged or unverified. ``Verdicts`` has the table of their states.
 
 Invariants:
 
-1. A mark has its effect before it is written. If the write fails, the mark stays in memory.
-2. A mark with an error means that the copy is damaged. A mark without one means that it is *suspect*.
-3. A mark that only waits for a sync is an ordinary suspect mark on the disk. So after a restart, only a
+1. A mark has its effect before it is written. If the write fails, the mark stays in memory, so the copy
+   does not count on a full disk either.
+2. A mark with an error means that the copy is damaged. A mark without one means that it is unverified.
+3. On the disk, the mark of an unsynced pin is that of an unverified copy. So after a restart, only a
    verification removes it.
 """
 
@@ -41,7 +42,7 @@ class Mark(NamedTuple):
     since: int
     """In nanoseconds since 1970."""
     error: str
-    """Begins with ``DAMAGED``. Empty for a suspect copy."""
+    """Begins with ``DAMAGED``. Empty for an unverified copy."""
 
 
 class DamageMarks:
@@ -65,11 +66,11 @@ class DamageMarks:
         """Of all marks. The table is not read while there are none."""
         self._unsaved: dict[bytes, Mark | None] = {}
         """Changes that the table may lack. None removes a mark."""
-        self._until_synced: dict[bytes, None] = {}
-        """The CIDs whose suspect mark goes when their pin is synced. Beyond a limit, the oldest are
+        self._unsynced: dict[bytes, None] = {}
+        """The CIDs whose mark goes when their pin is synced. Beyond a limit, the oldest are
         forgotten here, and then only a verification removes their marks."""
         self.unchecked: dict[bytes, str] = {}
-        """Why the verification of a suspect copy has failed."""
+        """Why the verification of an unverified copy has failed."""
         self.unread: set[bytes] = set()
         """The copies without a mark whose latest check has failed. They still count.
 
@@ -85,7 +86,7 @@ class DamageMarks:
         if can_verify:
             self.deaths.open(record)
             self.recheck.open(record)
-        else:  # A suspect copy would never count again.
+        else:  # An unverified copy would never count again, so its mark goes.
             with suppress(StorageError):
                 if record.read("SELECT 1 FROM damaged WHERE error = '' LIMIT 1"):
                     await record.write("DELETE FROM damaged WHERE error = ''", ())
@@ -162,25 +163,25 @@ class DamageMarks:
             self._set(cid, old, Mark(old.since if old and old.error else self.clock(), error))
             await self._try_to_save(cid)
 
-    async def suspect(self, cids: Sequence[bytes]) -> None:
+    async def mark_unverified(self, cids: Sequence[bytes]) -> None:
         """Record that a page of copies count only after a verification. Raises if that is not written."""
         for cid in cids:
-            self._until_synced.pop(cid, None)
-        self._add_suspects(cids)
+            self._unsynced.pop(cid, None)
+        self._add_unverified(cids)
         await self._save(cids)
 
-    async def suspect_until_synced(self, cids: Sequence[bytes]) -> None:
-        """Do as :meth:`suspect`, but let :meth:`note_synced` remove those marks that are new.
+    async def mark_unsynced(self, cids: Sequence[bytes]) -> None:
+        """Do as :meth:`mark_unverified`, but let :meth:`note_synced` remove those marks that are new.
 
         Older marks are written again, so this always syncs the record.
         """
         self._unsaved |= self.among(cids)
-        self._until_synced |= dict.fromkeys(self._add_suspects(cids))
-        while len(self._until_synced) > _MAX_UNSAVED_MARKS:
-            del self._until_synced[next(iter(self._until_synced))]
+        self._unsynced |= dict.fromkeys(self._add_unverified(cids))
+        while len(self._unsynced) > _MAX_UNSAVED_MARKS:
+            del self._unsynced[next(iter(self._unsynced))]
         await self._save(cids)
 
-    def _add_suspects(self, cids: Sequence[bytes]) -> list[bytes]:
+    def _add_unverified(self, cids: Sequence[bytes]) -> list[bytes]:
         known = self.among(cids)
         new = [cid for cid in dict.fromkeys(cids) if cid not in known]
         for cid in new:
@@ -190,14 +191,14 @@ class DamageMarks:
         return new
 
     async def note_synced(self, cids: Sequence[bytes]) -> None:
-        """Remove the marks of :meth:`suspect_until_synced`, because the pins are durable, or are gone."""
-        synced = self.among([cid for cid in cids if cid in self._until_synced])
+        """Remove the marks of :meth:`mark_unsynced`, because the pins are durable, or are gone."""
+        synced = self.among([cid for cid in cids if cid in self._unsynced])
         for cid, mark in synced.items():
             self._set(cid, mark, None)
         await self._try_to_save(*synced)
 
     async def give_up(self, cid: bytes) -> None:
-        """Make a damaged copy a suspect one. Its blocks may still be there when it is pinned again."""
+        """Mark a damaged copy as unverified. Its blocks may still be there when it is pinned again."""
         if (old := self.get(cid)) and old.error:
             self._set(cid, old, Mark(self.clock(), ""))
             await self._try_to_save(cid)
@@ -212,7 +213,7 @@ class DamageMarks:
             await self._try_to_save(cid)
 
     def note_unchecked(self, cid: bytes, reason: str) -> None:
-        """Remember why ``cid`` could not be verified, if its copy is suspect."""
+        """Remember why ``cid`` could not be verified, if its copy is unverified."""
         if (mark := self.get(cid)) and not mark.error and len(self.unchecked) < _MAX_UNSAVED_MARKS:
             self.unchecked[cid] = f"the new copy could not be verified: {reason}"[:_MAX_ERROR_CHARS]
 
@@ -232,7 +233,7 @@ class DamageMarks:
         self._count += bool(new) - bool(old)
         self.damaged_count += bool(new and new.error) - bool(old and old.error)
         self._unsaved[cid] = new
-        self._until_synced.pop(cid, None)
+        self._unsynced.pop(cid, None)
         self.unchecked.pop(cid, None)
         self.unread.discard(cid)
 

@@ -1,28 +1,23 @@
-"""Makes and removes the cluster's pins on the IPFS daemon, and leaves all other pins alone.
+"""Makes and removes the cluster's pins on Kubo, and leaves all other pins alone.
 
 Invariants:
 
-1. A pin is recorded before it is made, and forgotten after it is removed.
+1. Each pin is made through ``Verdicts.make_pins``, which records it before Kubo is called.
 2. A pin is the cluster's only if it is recorded, and still has the name and mode that it was given or
    adopted with. ``ipfs pin add`` replaces the name, so the pin is then the operator's.
 3. One task at a time works on a CID, and it never pins what is pinned already. Kubo removes the old pin
    before it makes the new one, so a cancelled call would lose it.
-4. A recursive pin never becomes a direct one.
+4. A recursive pin never becomes a direct one, because a collection could then remove its other blocks.
 5. If a pin has already expired in a restored pinset, its removal makes it a leftover, and the content
    stays. A user may have extended the pin after the backup was made.
 6. Whether a CID is pinned is asked just before it is pinned, also in a batch. An earlier list is no
    proof, because the operator may have pinned it since.
-7. A pin that the daemon has lost is marked as suspect before it is made again. The daemon checks no hash
-   of the blocks that are left. A recorded pin counts as lost, unless this run has yet to make it.
-8. On a managed Kubo, a pin is suspect until its blocks are synced (``unsynced_pins``).
 """
 
-from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from contextlib import ExitStack, aclosing, asynccontextmanager, closing, nullcontext, suppress
+from contextlib import ExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -35,21 +30,17 @@ from node.errors import Cause, IPFSError
 from node.ipfs.daemon import HeldPin, IPFSDaemon
 from node.ipfs.disk import DISK_IS_FULL
 from node.pinlist.owner_mark import NAME_PREFIX
-from node.pinset.stored_state import pages_of
-from node.tracker.limits import BATCH_S
 from node.tracker.ownership.adoption import find_copy, fits
 from node.tracker.ownership.pin_record import Entry, PinRecord
 from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
-from node.tracker.scratch import CidTable
-from node.tracker.share import Share
-from node.work.notice import Notice
+from node.tracker.ownership.record_tables import RecordTables
+from node.tracker.ownership.upload_holds import UploadHolds
+from node.tracker.ownership.verdicts import Verdicts
 from pinstate.cid import cid_text
 from pinstate.pin import DEPTH_OF_MODE, Pin, PinMode
 from pinstate.state import PinState
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, StorageError
 
-MARKS_LOST: Final = "the record of pins was damaged, so this peer must verify its copies again"
-"""The error that the tracker reports until :meth:`OwnedPins.restore_marks` has returned."""
 _UNPIN_DISABLED: Final = "unpin_disable is set on this peer"
 _UNTIL_RESTART: Final = f"{DISK_IS_FULL}: Kubo cannot finish this unpin until it restarts"
 _FOREIGN_ON_DAEMON: Final = (
@@ -59,55 +50,45 @@ _FOREIGN_ON_DAEMON: Final = (
 _FOREIGN_IN_STORE: Final = (
     "this peer did not make that pin; pin it at this peer with adopt=True, and then unpin it"
 )
-_MAX_MADE_PINS: Final = 16_384
 
 
 @dataclass(eq=False, repr=False)
 class OwnedPins:
-    """The cluster's pins on one IPFS daemon. Methods raise ``IPFSError`` and ``StorageError``."""
+    """The cluster's pins on one Kubo. Methods raise ``IPFSError`` and ``StorageError``."""
 
+    tables: RecordTables
     histories: PinsetHistories
+    verdicts: Verdicts
+    holds: UploadHolds
     _ipfs: IPFSDaemon
     _account: SpaceAccount
+    _pin_name: str
+    """The name of this peer's pins on Kubo."""
     _pinset: Callable[[], PinState]
     _review: Callable[[bytes], None]
     """Called with a CID whose pin may not be needed any more."""
-    _scratch: Path
 
     def __post_init__(self) -> None:
-        self._holds, self._borrowed = self.histories.holds, self.histories.borrowed
-        self._unsynced = self.histories.unsynced
-        self.damage = self.histories.damage
-        self.gate = self._ipfs.gate
-        self.changed: Notice[bytes] = Notice()
-        """Sent with a CID whose pin on the daemon was made or removed."""
-        self.made: OrderedDict[bytes, None] = OrderedDict()
-        """Recent pins that the daemon did not have before. It has just found each of their blocks."""
+        self.damage, self.gate = self.tables.damage, self._ipfs.gate
         self._locks: WeakValueDictionary[bytes, trio.Lock] = WeakValueDictionary()
-        self._unmade = CidTable(self._scratch, on_loss=lambda _error: None)
-        """CIDs recorded since the start but not pinned yet. Losing this table only adds verifications."""
-
-    @asynccontextmanager
-    async def open(self, record: Path, *, inline: bool) -> AsyncIterator[None]:
-        """Use the file ``record`` during the block."""
-        async with self.histories.open(record, inline=inline), aclosing(self._unmade):
-            await self.damage.open(self._record, can_verify=self._ipfs.can_verify)
-            with closing(self.damage):
-                yield
 
     @property
     def _record(self) -> PinRecord:
-        return self.histories.record
+        return self.tables.record
 
     # -- pins
 
     def is_recorded(self, cid: bytes) -> bool:
-        """Tell whether the cluster may have a pin of ``cid`` on the daemon."""
+        """Tell whether the cluster may have a pin of ``cid`` on Kubo."""
         return self._has_entry(cid, is_moved=True)
 
     def must_release(self, cid: bytes, *, is_moved: bool) -> bool:
         """Tell whether ``cid`` needs an unpin operation once this peer is no holder. Leftovers need none."""
-        return self._has_entry(cid, is_moved=is_moved) or cid in self._borrowed
+        return self._has_entry(cid, is_moved=is_moved) or cid in self.tables.not_owned
+
+    def is_kept(self, cid: bytes) -> bool:
+        """Tell whether an upload needs the pin of ``cid``."""
+        return self.holds.keeps(cid, self._record.get(cid))
 
     def possible_copies(self, cids: Sequence[bytes]) -> set[bytes]:
         """Return those of a page of ``cids`` for which :meth:`must_release` may be true."""
@@ -124,11 +105,10 @@ class OwnedPins:
         return entry is not None and (is_moved or entry.is_current)
 
     async def pin_for_holders(self, pin: Pin, progress: Callable[[int], None]) -> None:
-        """Pin content that the daemon has, although ``pin`` is allocated to other members.
+        """Pin content that Kubo has, although ``pin`` is allocated to other members.
 
         The pin is then released like a moved one, when the holders have the content.
         """
-        self._pinset()  # This catches up: a write that is noted after the pin would take it out of ``made``.
         try:
             await self.pin(pin.replace(pin_update=None, origins=()), progress, is_offline=True)
         finally:
@@ -138,7 +118,6 @@ class OwnedPins:
         self, pins: Sequence[Pin], stored: Callable[[bytes], None]
     ) -> None:
         """Pin small content like :meth:`pin_for_holders`, but in one call of :meth:`pin_present`."""
-        self._pinset()  # This catches up: a write that is noted after a pin would take it out of ``made``.
         try:
             await self.pin_present(pins, stored)
         finally:
@@ -153,31 +132,36 @@ class OwnedPins:
         is_offline: bool = False,
         is_upload: bool = False,
     ) -> None:
-        """Pin the content of ``pin``, unless the daemon holds it. Only :meth:`keep` sets ``is_upload``."""
+        """Pin the content of ``pin``, unless Kubo holds it. Only ``UploadPins`` sets ``is_upload``."""
         async with self._lock(pin.cid):
             held = await self._ipfs.held(pin.cid)
-            if held is not None and covers(held.mode, pin):
-                self._unmade.discard(pin.cid)
-                if is_upload:
-                    self.made.pop(pin.cid, None)
-                    # The upload may have brought back blocks that this copy had lost.
-                    async with self._ipfs.durably():
-                        await self._record.set_upload(pin.cid, is_upload=True)
-                else:
-                    await self._take_held([pin])
-                return
-            if held is None:
-                await self._note_absent([pin.cid])
-            update = pin.pin_update if held is None else None
-            if update:  # The new pin inherits the name of the old one.
-                old = await self._ipfs.held(update)
-                update = update if old and old.name in {self.histories.pin_name, None} else None
-            if update and not self._ipfs.is_store:
-                await self.damage.suspect([pin.cid])  # An update reads only the blocks that differ.
-            if not pin.max_depth:
-                await self._unsynced.note_root_only(pin.cid)
-            name = await self._claim(pin.cid, self.histories.mode_of(pin), held)
-            await self._unsynced.mark([pin.cid])
+            if held is None or not covers(held.mode, pin):
+                await self._make_pin(pin, held, progress, is_offline=is_offline)
+            elif is_upload:
+                self.verdicts.forget_new_pin(pin.cid)
+                # The upload may have brought back blocks that this copy had lost, so they need a sync.
+                async with self._ipfs.durably():
+                    await self._record.set_upload(pin.cid, is_upload=True)
+            else:
+                await self._take_held([pin])
+
+    async def _make_pin(
+        self, pin: Pin, held: HeldPin | None, progress: Callable[[int], None], *, is_offline: bool
+    ) -> None:
+        """Pin content that Kubo does not pin, or pins only directly as ``held``."""
+        update = pin.pin_update if held is None else None
+        if (
+            update
+        ):  # The new pin inherits the old one's name, and so would look like the operator's.
+            old = await self._ipfs.held(update)
+            update = update if old and old.name in {self._pin_name, None} else None
+        name = self._name_for(pin.cid, held)
+
+        async def record(cids: Sequence[bytes]) -> Sequence[bytes]:
+            await self._claim(pin.cid, self.histories.mode_of(pin), held)
+            return cids
+
+        async def call_kubo(cids: Sequence[bytes]) -> Sequence[bytes]:
             await self._ipfs.pin(
                 pin.cid,
                 max_depth=pin.max_depth,
@@ -187,72 +171,31 @@ class OwnedPins:
                 progress=progress,
                 is_offline=is_offline,
             )
-            self._note_made(pin.cid, held)
-            await self.damage.note_synced([pin.cid])
-            if held:
-                await self._unsynced.mark_unknown([pin.cid])
-                await self._borrowed.add([pin.cid])
+            return cids
+
+        await self.verdicts.make_pins(
+            [pin.cid],
+            record,
+            call_kubo,
+            is_direct=not pin.max_depth,
+            is_update=bool(update),
+            replaces_direct=held is not None,
+        )
+        if held:
+            await self.tables.not_owned.add([pin.cid])
 
     async def _take_held(self, pins: Sequence[Pin]) -> None:
-        """Record that the daemon's existing pins serve ``pins``, which are in the pinset."""
+        """Record that Kubo's existing pins serve ``pins``, which are in the pinset."""
         cids = [pin.cid for pin in pins]
-        await self._unsynced.mark_unknown(cids)
+        await self.verdicts.note_held(cids)
         await self.histories.join(*pins)
-        await self._borrowed.add(cids)
+        await self.tables.not_owned.add(cids)
 
     async def pin_again(self, cid: bytes) -> None:
-        """Have a store fetch content once more, if it still has it. An IPFS daemon must not pin twice."""
+        """Have a store fetch content once more, if it still has it. Kubo must not pin twice (invariant 3)."""
         async with self._lock(cid):
             if await self._ipfs.held(cid):
                 await self._ipfs.pin(cid, max_depth=DEPTH_OF_MODE[PinMode.RECURSIVE])
-
-    async def note_lost(self, cids: Sequence[bytes]) -> None:
-        """Let a page of pins that the daemon has lost count again only after a verification."""
-        if self._ipfs.can_verify:
-            await self.damage.suspect(cids)
-        await self.histories.sizes.forget(cids)
-
-    async def restore_marks(self, share: Share) -> None:
-        """Make every copy a suspect if a damaged record was replaced, because any may have had a mark.
-
-        Call this in sync. It raises only ``StorageError``.
-        """
-        if not (self._record.has_lost_marks and self._ipfs.is_configured):
-            return
-        try:
-            for mode in PinMode:  # A copy outside the share may be allocated to this peer again.
-                async with aclosing(self._ipfs.pin_pages(mode)) as pages:
-                    async for listed in pages:
-                        await self.note_lost([cid for cid, _ in listed])
-        except IPFSError as error:
-            raise StorageError(f"{MARKS_LOST}, but cannot list them: {error}") from error
-        # The daemon may have no pin of a damaged copy.
-        async for page in pages_of(share.catch_up()):
-            await self.note_lost(list(share.of_page(page)))
-            await trio.lowlevel.checkpoint()
-        await self._record.end_lost_marks()
-
-    async def _note_absent(self, cids: Sequence[bytes]) -> None:
-        """Find the lost pins among ``cids``, which the daemon lacks. Call this before they are recorded."""
-        recorded = list(self._record.entries(cids))
-        unmade = self._unmade.among(recorded)
-        await self.note_lost([cid for cid in recorded if cid not in unmade])
-        self._unmade.add([cid for cid in cids if cid not in recorded])
-
-    def _note_made(self, cid: bytes, before: HeldPin | None = None) -> None:
-        self._unmade.discard(cid)
-        if before:  # Kubo does not check the root when it makes a direct pin recursive.
-            self.made.pop(cid, None)
-        else:
-            self.made[cid] = None
-        if len(self.made) > _MAX_MADE_PINS:
-            self.made.popitem(last=False)
-        self.changed.send(cid)
-
-    def note_write(self, cid: bytes) -> None:
-        """Note a write of the pin of ``cid``. The pin that an upload has made for that write stays new."""
-        if cid not in self._holds.running:
-            self.made.pop(cid, None)
 
     def may_batch(self, pin: Pin) -> bool:
         """Tell whether :meth:`pin_present` takes ``pin``.
@@ -267,64 +210,75 @@ class OwnedPins:
     async def pin_present(
         self, pins: Sequence[Pin], stored: Callable[[bytes], None], *, is_upload: bool = False
     ) -> None:
-        """Pin content that is on the daemon already. Call ``stored`` for each pin that it confirms.
+        """Pin content that is on Kubo already. Call ``stored`` for each pin that it confirms.
 
-        A batch of uploads pins only CIDs whose uploads still wait, so :meth:`keep` releases each pin.
+        A batch of uploads pins only CIDs whose uploads still wait, so ``UploadPins.keep`` releases each pin.
         Any other batch leaves those CIDs out.
         """
 
         def due(cids: Iterable[bytes]) -> list[bytes]:
-            return [cid for cid in cids if self.is_uploading(cid) == is_upload]
+            return [cid for cid in cids if (cid in self.holds.running) == is_upload]
+
+        async def record(cids: Sequence[bytes]) -> Sequence[bytes]:
+            new = due(cids)
+            await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=is_upload)
+            return new
+
+        async def call_kubo(cids: Sequence[bytes]) -> Sequence[bytes]:
+            new = due(cids)
+            pinned = await self._ipfs.pin_present(new, name=self._pin_name) if new else []
+            for cid in pinned:
+                stored(cid)
+            return pinned
 
         with ExitStack() as locks:
             wanted = {pin.cid: pin for pin in pins}
             free = self._lock_free(due(wanted), locks)
             held = await self._pinned_among(free)
-            if not is_upload:  # The pin of an upload is not in the pinset yet.
+            if (
+                not is_upload
+            ):  # An upload's pin is not in the pinset yet, so it cannot join this history.
                 recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
                 await self._take_held([wanted[cid] for cid in recursive])
                 for cid in recursive:
-                    self._unmade.discard(cid)
                     stored(cid)
-            await self._note_absent(new := due(cid for cid in free if cid not in held))
-            if new := due(new):
-                await self._record.add(new, PinMode.RECURSIVE, is_named=True, is_upload=is_upload)
-                await self._unsynced.mark(new)
-            if new := due(new):
-                made = await self._ipfs.pin_present(new, name=self.histories.pin_name)
-                for cid in made:
-                    self._note_made(cid)
-                    stored(cid)
-                await self.damage.note_synced(made)
+            if absent := due(cid for cid in free if cid not in held):
+                await self.verdicts.make_pins(absent, record, call_kubo)
 
     async def _pinned_among(self, cids: Sequence[bytes]) -> dict[bytes, PinMode]:
-        """Ask the daemon which of ``cids`` it has pinned. One call usually confirms all recorded ones."""
+        """Ask Kubo which of ``cids`` it has pinned. One call usually confirms all recorded ones."""
         held = dict.fromkeys(self._record.entries(cids), PinMode.RECURSIVE)
         if len(held) <= 1 or not await self._ipfs.are_pinned(list(held)):
             held = {}
         return held | await self._ipfs.pinned_among([cid for cid in cids if cid not in held])
 
-    async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> str:
-        """Record a pin that is about to be made, and return its name.
+    def _name_for(self, cid: bytes, held: HeldPin | None) -> str:
+        """Return the name of a pin that is about to be made.
 
         If it replaces a direct pin of the operator, it becomes the operator's. An adopted pin keeps its
         name, so that it stays the cluster's if the call fails.
         """
-        entry = self._record.get(cid)
-        if held is not None and not _is_ours(entry, held):
-            await self._record.remove(cid)
+        entry = self._record.get(cid) if held else None
+        if held and not _is_ours(entry, held):
             return held.name or ""
-        is_named, is_upload = self._ipfs.tells_names, cid in self._holds.running
-        stays_leftover = held and entry and not entry.is_current and is_upload
-        if stays_leftover:  # A pending write may make the entry current, and so allow an unpin.
-            await self._record.set_upload(cid, is_upload=True)
-        if held and entry and entry.adopted_name is not None:
-            if not stays_leftover:
-                await self._record.adopt(cid, mode, entry.adopted_name, is_upload=is_upload)
+        if entry and entry.adopted_name is not None:
             return entry.adopted_name
-        if not stays_leftover:
-            await self._record.add([cid], mode, is_named=is_named, is_upload=is_upload)
-        return self.histories.pin_name if is_named else ""
+        return self._pin_name if self._ipfs.tells_names else ""
+
+    async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> None:
+        """Record a pin that is about to be made, with the owner that :meth:`_name_for` gives it."""
+        entry, is_upload = self._record.get(cid) if held else None, cid in self.holds.running
+        if held and not _is_ours(entry, held):
+            await self._record.remove(cid)
+        elif entry and not entry.is_current and is_upload:
+            # The pin stays a leftover. A pending write may make its entry current, and so allow an unpin.
+            await self._record.set_upload(cid, is_upload=True)
+        elif entry and entry.adopted_name is not None:
+            await self._record.adopt(cid, mode, entry.adopted_name, is_upload=is_upload)
+        else:
+            await self._record.add(
+                [cid], mode, is_named=self._ipfs.tells_names, is_upload=is_upload
+            )
 
     async def unpin(
         self, cids: Sequence[bytes], is_allowed: Callable[[bytes, Pin | None], bool]
@@ -345,7 +299,7 @@ class OwnedPins:
             entries = {c: e for c, e in self._record.entries(cids).items() if e.is_current}
             asked = [cid for cid in cids if cid in entries and not self._ipfs.is_changing(cid)]
             held = await self._ipfs.held_among(asked)
-            # No other task runs between these checks and the call that removes the pins.
+            # Nothing is awaited from here to the unpin, so no write or upload can outdate these checks.
             pinset, latest = self._pinset(), self._record.entries(asked)
             done = {cid for cid in cids if cid not in entries}
             removed, leftovers = [], []
@@ -353,15 +307,15 @@ class OwnedPins:
                 entry, pin, copy = entries[cid], pinset.get(cid), held.get(cid)
                 if (
                     latest.get(cid) != entry
-                    or self._is_kept(cid, entry)
+                    or self.holds.keeps(cid, entry)
                     or not is_allowed(cid, pin)
                     or (pin and self.gate.keeps_copies)
                 ):
                     continue
                 done.add(cid)
-                self._holds.in_doubt_until.pop(cid, None)
+                self.holds.in_doubt_until.pop(cid, None)
                 if copy and pin and copy.mode is PinMode.RECURSIVE and not pin.max_depth:
-                    continue  # The direct pins of the holders are no copies of this one.
+                    continue  # The holders have only the root, so this pin may be the last whole copy.
                 must_stay = self._ipfs.is_unpin_disabled or (pin is None and entry.joined_expired)
                 if not (copy and must_stay):
                     removed.append((entry, copy))
@@ -379,10 +333,12 @@ class OwnedPins:
             # So this peer keeps its record of the pin, and unpins it again after that restart.
             raise IPFSError(_UNTIL_RESTART, Cause.NO_SPACE | Cause.JOURNAL_FAILED)
         ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
-        # A move or a removal is a write, which takes the pin out of ``made``.
-        are_uploads = is_moved and all(entry.cid in self.made for entry, _ in pins)
+        # A move is a write. So a copy that is still newly pinned was only kept for an upload's holders.
+        are_uploads = is_moved and all(self.verdicts.is_newly_pinned(e.cid) for e, _ in pins)
         hint = GarbageHint.PASSED_UPLOAD if are_uploads else GarbageHint.UNPIN
-        if pins:  # A pin that was never finished leaves blocks, too.
+        if (
+            pins
+        ):  # A pin that was never finished leaves garbage, too, although Kubo has no pin to remove.
             with (
                 self._account.garbage.unpinning(hint),
                 self.gate.releasing() if is_moved else nullcontext(),
@@ -390,23 +346,18 @@ class OwnedPins:
                 await self._unpin(ours)
         cids = [entry.cid for entry, _ in pins]
         self._account.requests.note_unpins(cids)
-        for cid in cids:
-            self.made.pop(cid, None)
-            self._unmade.discard(cid)
-            self.changed.send(cid)
-            await self.damage.give_up(cid)
-        await self.damage.note_synced(cids)
+        await self.verdicts.note_unpinned(cids)
         await self._record.remove(*cids)
 
     async def _unpin(self, cids: Sequence[bytes]) -> None:
-        """Unpin ``cids`` on the daemon, and tell the account how much garbage that may have left."""
+        """Unpin ``cids`` on Kubo, and tell the account how much garbage that may have left."""
         try:
             if cids:
                 await self._ipfs.unpin(*cids)
         finally:
             # A Kubo that needs a restart refuses each unpin. Each retry would then cause a collection.
             if self._account.is_enforced and not self._ipfs.health.needs_restart:
-                self._account.garbage.note_unpinned(self.histories.sizes.whole_bytes(cids))
+                self._account.garbage.note_unpinned(self.tables.sizes.whole_bytes(cids))
 
     async def has_ever_unpinned(self) -> bool:
         """Tell whether the record knows of a removed pin. This waits for the peer's first sync."""
@@ -437,12 +388,6 @@ class OwnedPins:
                 free.append(cid)
         return free
 
-    async def _wait_until_entered(self) -> None:
-        with trio.move_on_after(limits.TRACKER_SYNC_S):
-            await self.histories.has_entered.wait()
-        if not self.histories.has_entered.is_set():
-            raise ProposalRefused("this peer is not in sync with a leader yet")
-
     # -- adoptions
 
     @asynccontextmanager
@@ -463,7 +408,7 @@ class OwnedPins:
         lock = self._lock(pin.cid)
         with ExitStack() as locked:
             with trio.move_on_at(deadline) as waiting:
-                await self._wait_until_entered()
+                await self.histories.wait_until_entered()
                 await lock.acquire()
                 locked.callback(lock.release)
                 held = await find_copy(self._ipfs, pin)
@@ -481,74 +426,11 @@ class OwnedPins:
         if pin is None or not fits(held, pin):
             return False
         try:
-            await self._unsynced.mark_unknown([cid])
-            await self._record.adopt(cid, held.mode, held.name, is_upload=self.is_uploading(cid))
+            await self.verdicts.mark_unrecorded([cid])
+            await self._record.adopt(cid, held.mode, held.name, is_upload=cid in self.holds.running)
         finally:
             self._review(cid)
         return True
-
-    # -- uploads
-
-    @asynccontextmanager
-    async def keep(
-        self, cid: bytes, pin_together: Callable[[bytes], Awaitable[bool]] | None = None
-    ) -> AsyncIterator[None]:
-        """Pin uploaded content without fetching any of it, and keep the pin during the block.
-
-        Afterwards the pin is treated like any other. But if the block ends by ``OutcomeUnknown``, a
-        cancellation or a crash, the commit gets ``UPLOAD_IN_DOUBT_S`` to arrive.
-
-        ``pin_together`` is tried first. It passes ``cid`` to :meth:`pin_uploads`, perhaps in another task.
-
-        Raises:
-            IPFSError: blocks are missing, for example after a garbage collection.
-            ProposalRefused: this peer was never in sync.
-
-        """
-        await self._wait_until_entered()
-        if cid not in self._holds.running and self.is_kept(cid):
-            self._holds.in_doubt_until.setdefault(cid, self._holds.earlier_until)
-        self._holds.running[cid] += 1
-        try:
-            if not (pin_together and await pin_together(cid)):
-                await self.pin(Pin.of(cid), lambda _blocks: None, is_offline=True, is_upload=True)
-            yield
-        except OutcomeUnknown, trio.Cancelled, BaseExceptionGroup:
-            if cid not in self._pinset() and self.is_recorded(cid):
-                self._holds.in_doubt_until[cid] = trio.current_time() + limits.UPLOAD_IN_DOUBT_S
-            raise
-        finally:
-            self._pinset()  # This catches up, so ``note_write`` gets the upload's write while it runs.
-            self._holds.running -= Counter([cid])
-            if cid not in self._holds.running and cid not in self._holds.in_doubt_until:
-                with trio.CancelScope(shield=True), suppress(StorageError):
-                    await self._record.set_upload(cid, is_upload=False)
-            self._review(cid)
-
-    async def pin_uploads(self, cids: Sequence[bytes]) -> list[bool]:
-        """Pin small content for :meth:`keep` in one call, and tell for each CID whether that is done.
-
-        The batch leaves out a CID that is pinned or busy, and is given up after ``BATCH_S``.
-        """
-        made: set[bytes] = set()
-        if self._ipfs.tells_names and not self._ipfs.is_store:
-            with suppress(IPFSError, StorageError), trio.move_on_after(BATCH_S):
-                await self.pin_present([Pin.of(cid) for cid in cids], made.add, is_upload=True)
-        return [cid in made for cid in cids]
-
-    def is_uploading(self, cid: bytes) -> bool:
-        """Tell whether an upload is inside :meth:`keep`."""
-        return cid in self._holds.running
-
-    def is_kept(self, cid: bytes) -> bool:
-        """Tell whether an upload needs the pin of ``cid``."""
-        return self._is_kept(cid, self._record.get(cid))
-
-    def _is_kept(self, cid: bytes, entry: Entry | None) -> bool:
-        until = self._holds.in_doubt_until.get(cid, self._holds.earlier_until)
-        return cid in self._holds.running or bool(
-            entry and entry.is_upload and trio.current_time() < until
-        )
 
     # -- leftovers
 
@@ -589,7 +471,9 @@ class OwnedPins:
             async with self._lock(cid):
                 held, entry = await self._ipfs.held(cid), self._record.get(cid)
                 if entry and self._is_leftover(entry) and (held is None or _is_ours(entry, held)):
-                    with trio.CancelScope(shield=True):  # A late unpin could follow the next pin.
+                    with trio.CancelScope(
+                        shield=True
+                    ):  # A cancelled unpin could remove the next pin.
                         with trio.move_on_after(limits.IPFS_ANSWER_S):
                             await self._remove([(entry, held)])
                             return
@@ -606,7 +490,7 @@ class OwnedPins:
             entry is None
             or entry.is_current
             or entry.cid in self._pinset()
-            or entry.cid in self._holds.running
+            or entry.cid in self.holds.running
         )
 
 

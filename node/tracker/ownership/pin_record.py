@@ -198,7 +198,7 @@ class PinRecord:
         return {row[0]: Entry(*row) for row in self.read_among(_SELECT, cids)}
 
     def copies_among(self, cids: Sequence[bytes]) -> set[bytes]:
-        """Return those of a page of CIDs that have an entry, or are borrowed (``borrowed_pins``)."""
+        """Return those of a page of CIDs that have an entry, or are in ``not_owned_pins``."""
         return {cid for (cid,) in self.read_among("SELECT cid FROM copies", cids)}
 
     def outlines(self, after: bytes, last: bytes) -> list[tuple[bytes, bool]]:

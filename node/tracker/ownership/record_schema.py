@@ -85,7 +85,7 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS ceded_removed AFTER DELETE ON pins BEGIN
         DELETE FROM ceded WHERE cid = old.cid;
     END;
-    -- node.tracker.ownership.borrowed_pins describes this table.
+    -- node.tracker.ownership.not_owned_pins describes this table.
     CREATE TABLE IF NOT EXISTS borrowed (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE VIEW IF NOT EXISTS copies AS SELECT cid FROM pins UNION ALL SELECT cid FROM borrowed;
     CREATE TRIGGER IF NOT EXISTS borrowed_replaced AFTER INSERT ON pins BEGIN
@@ -94,7 +94,7 @@ _SETUP: Final = """
     CREATE TRIGGER IF NOT EXISTS borrowed_removed AFTER DELETE ON borrowed BEGIN
         DELETE FROM ceded WHERE cid = old.cid;
     END;
-    -- node.tracker.ownership.unsynced_pins describes this table.
+    -- node.tracker.ownership.verdicts describes this table.
     CREATE TABLE IF NOT EXISTS root_only (cid BLOB PRIMARY KEY) WITHOUT ROWID;
     CREATE TRIGGER IF NOT EXISTS root_only_removed AFTER DELETE ON pins BEGIN
         DELETE FROM root_only WHERE cid = old.cid;

@@ -126,7 +126,7 @@ class TemporaryPins:
 
     async def keep(self, pin: Pin, deadline: float) -> None:
         """Pin the content of the committed ``pin``, if the IPFS daemon has it. Return by ``deadline``."""
-        if not self._is_for_others(pin) or self._owned_pins.is_uploading(pin.cid):
+        if not self._is_for_others(pin) or pin.cid in self._owned_pins.holds.running:
             return
         if (job := self._jobs.get(pin.cid) or self._add(pin)) is None:
             return

@@ -36,6 +36,7 @@ from node.pinset.stored_state import look_up
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
 from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.ownership.record_tables import RecordTables
 from node.tracker.share import Share
 from node.work.batches import batched
 from node.work.worker import Worker
@@ -63,6 +64,7 @@ class Absences:
     """The presence of this peer, and its ceded copies."""
 
     _consensus: Consensus
+    _tables: RecordTables
     _histories: PinsetHistories
     _share: Share
     _daemon: DaemonState
@@ -128,7 +130,7 @@ class Absences:
         latest: dict[bytes, Pin] = {}
         try:
             for page in batched((op.subject for op in ops if op.type == LogOpType.PIN), PAGE_PINS):
-                copies = self._histories.record.copies_among([pin.cid for pin in page])
+                copies = self._tables.record.copies_among([pin.cid for pin in page])
                 ceded = self._ceded_among(list(copies))
                 for pin in (pin for pin in page if pin.cid in copies):
                     if self._stays(pin):
@@ -193,7 +195,7 @@ class Absences:
     # -- the table
 
     def _ceded_among(self, cids: Sequence[bytes]) -> set[bytes]:
-        saved = {cid for (cid,) in self._histories.record.read_among("SELECT cid FROM ceded", cids)}
+        saved = {cid for (cid,) in self._tables.record.read_among("SELECT cid FROM ceded", cids)}
         return {cid for cid in cids if self._unsaved.get(cid, cid in saved)}
 
     def _set(self, cid: bytes, *, is_ceded: bool) -> None:
@@ -206,7 +208,7 @@ class Absences:
     async def _review(self) -> None:
         """Clear the mark of each ceded copy that this peer is to keep again. It has missed that write."""
         after = b""
-        while page := [cid for (cid,) in self._histories.record.read(_PAGE, after, PAGE_PINS)]:
+        while page := [cid for (cid,) in self._tables.record.read(_PAGE, after, PAGE_PINS)]:
             await look_up(self._share.catch_up(), page)
             for pin in filter(None, map(self._share.catch_up().get, page)):
                 if self._stays(pin):
@@ -219,8 +221,8 @@ class Absences:
             await self._review()
             self._must_review = False
         while page := dict(islice(self._unsaved.items(), PAGE_PINS)):
-            await self._histories.record.write_each(_CEDE, (), [c for c in page if page[c]])
-            await self._histories.record.write_each(_UNCEDE, (), [c for c in page if not page[c]])
+            await self._tables.record.write_each(_CEDE, (), [c for c in page if page[c]])
+            await self._tables.record.write_each(_UNCEDE, (), [c for c in page if not page[c]])
             for cid, is_ceded in page.items():
                 if self._unsaved[cid] == is_ceded:
                     del self._unsaved[cid]

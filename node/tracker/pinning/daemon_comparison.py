@@ -37,7 +37,9 @@ from node.pinset.scratch_tables import ScratchFailed, ScratchTables
 from node.pinset.stored_state import reader_of, reading
 from node.tracker import limits
 from node.tracker.daemon_state import DaemonState
-from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
+from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.pin_search import PinSearch
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS
 from node.tracker.pinning.daemon_questions import DaemonQuestions, ListNeeded
 from node.tracker.pinning.operation_queue import Operations
 from node.tracker.pinning.scheduler import Scheduler
@@ -142,7 +144,8 @@ class DaemonComparisons:
     """Runs comparisons on request, and keeps the result of the latest one."""
 
     _consensus: Consensus
-    _histories: PinsetHistories
+    _owned_pins: OwnedPins
+    _search: PinSearch
     _ipfs: IPFSDaemon
     _share: Share
     _operations: Operations
@@ -151,6 +154,7 @@ class DaemonComparisons:
     _scratch: Path
 
     def __post_init__(self) -> None:
+        self._histories, self._tables = self._owned_pins.histories, self._owned_pins.tables
         self._new_table = partial(CidTable, self._scratch, self._daemon.report_loss)
         self.lost = self._new_table()
         """The pins of this peer that the daemon lacks, and that have no operation."""
@@ -259,13 +263,13 @@ class DaemonComparisons:
             raise TaskFailed(str(failure))
 
     async def _compare(self, comparison: Comparison) -> None:
-        histories, ipfs = self._histories, self._ipfs
+        ipfs = self._ipfs
         is_large = len(self._share.state) > limits.MAX_LISTED_PINS and not ipfs.is_store
         # Only a list shows the pins that have this peer's name, and are in neither record nor pinset.
-        if is_large and not (comparison.repairs and histories.must_search):
+        if is_large and not (comparison.repairs and self._search.must_search):
             with_forgotten = comparison.repairs and ipfs.tells_names
             questions = DaemonQuestions(
-                ipfs, histories.record, self._share, self._operations, with_forgotten
+                ipfs, self._tables.record, self._share, self._operations, with_forgotten
             )
             with suppress(ListNeeded):
                 questions.check_worth()
@@ -290,17 +294,20 @@ class DaemonComparisons:
                 modes.update(dict.fromkeys(pinned, int(PinMode.RECURSIVE)))
                 for cids in batched(pinned, limits.PAGE_PINS):
                     await self._search_forgotten(comparison, cids)
-            await self._mark_unknown(page, modes)
+            await self._mark_unrecorded(page, modes)
             held = partial(comparison.maybe_held, modes)
             if comparison.repairs:
                 # The sizes go before the missing pins are queued, because a queued pin counts as held.
-                await self._histories.sizes.forget_lost(after, last, held)
+                await self._tables.sizes.forget_lost(after, last, held)
             wanted = self._compare_page(comparison, page, modes)
             await pace.rest()
             if comparison.repairs:
-                await self._histories.sort(
-                    after, last, first, wanted=wanted, listed=modes, held=held
+                await self._tables.not_owned.review(after, last, wanted)
+                unrecorded = await self._histories.sort(
+                    after, last, first, wanted=wanted, held=held
                 )
+                not_owned = sorted(cid for cid in unrecorded if cid in modes)
+                self._tables.found.send(await self._tables.not_owned.add(not_owned))
             after = last
         if comparison.repairs:
             await self._drop_outdated_errors(pace)
@@ -310,33 +317,33 @@ class DaemonComparisons:
             if comparison.missing:
                 logger.info("the IPFS daemon lacks %d pins; pinning them", comparison.missing)
 
-    async def _mark_unknown(self, page: _Page, modes: Mapping[bytes, int]) -> None:
+    async def _mark_unrecorded(self, page: _Page, modes: Mapping[bytes, int]) -> None:
         """Have this peer's pins in ``page`` verified if the daemon lists them, and the record does not."""
-        unsynced = self._histories.unsynced
-        if unknown := set(unsynced.unknown_among([cid for cid, _ in page if cid in modes])):
-            ours = self._share.of_page([row for row in page if row[0] in unknown])
-            await unsynced.mark_unknown(list(ours))
+        verdicts = self._owned_pins.verdicts
+        if unrecorded := set(verdicts.unrecorded_among([cid for cid, _ in page if cid in modes])):
+            ours = self._share.of_page([row for row in page if row[0] in unrecorded])
+            await verdicts.mark_unrecorded(list(ours))
 
     async def _list_daemon(
         self, comparison: Comparison, listed: DaemonPinList, modes: Iterable[PinMode], pace: Pace
     ) -> None:
-        searches = comparison.repairs and self._histories.must_search
+        searches = comparison.repairs and self._search.must_search
         for mode in modes:
             async with aclosing(self._ipfs.pin_pages(mode, with_names=searches)) as pages:
                 async for page in pages:
                     cids = [cid for cid, _ in page]
                     await listed.add(cids, mode, reader_of(self._share.state))
                     if searches:
-                        await self._histories.search(page)
+                        await self._search.search(page)
                     else:
                         await self._search_forgotten(comparison, cids)
                     await pace.rest()
         if searches:
-            await self._histories.record.end_search()
+            await self._tables.record.end_search()
 
     async def _search_forgotten(self, comparison: Comparison, cids: Sequence[bytes]) -> None:
         if comparison.repairs and self._ipfs.tells_names:
-            await self._histories.search_forgotten(cids)
+            await self._search.search_forgotten(cids)
 
     def _compare_page(
         self, comparison: Comparison, page: _Page, modes: Mapping[bytes, int]

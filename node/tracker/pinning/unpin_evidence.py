@@ -160,11 +160,11 @@ class UnpinEvidence(WorkQueue[bytes]):
         return await self._give_back(self._open(unpins)), set()
 
     async def _give_back(self, operations: Sequence[Operation]) -> dict[bytes, str]:
-        """End the operations of borrowed pins. Return why that has failed, by CID."""
-        borrowed = self._owned_pins.histories.borrowed
-        cids = borrowed.among([operation.cid for operation in operations])
+        """End the operations of pins that this peer does not own. Return why that has failed, by CID."""
+        not_owned = self._owned_pins.tables.not_owned
+        cids = not_owned.among([operation.cid for operation in operations])
         try:
-            await borrowed.give_back(cids)
+            await not_owned.remove(cids)
         except StorageError as error:  # On a full disk, the other unpins must go on.
             return dict.fromkeys(cids, str(error))
         return {}

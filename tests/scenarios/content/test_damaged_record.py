@@ -49,7 +49,7 @@ async def check_recovers(bad: Machine, good: Machine, file: File) -> None:
 @scenario(scrub_interval_s=0)
 async def test_member_is_unhealthy_until_it_can_write_its_record(cluster: Cluster) -> None:
     good, bad = cluster.machines
-    writer = bad.backend.tracker.owned_pins.histories.record._writer
+    writer = bad.backend.tracker.tables.record._writer
     writer.execute("PRAGMA query_only = ON")
 
     file = await store("new", good, bad)
@@ -89,7 +89,7 @@ async def test_member_takes_no_content_while_it_checks_its_record(cluster: Clust
 
     good, slow = cluster.machines
     await store("old", good, slow)
-    with patch("node.tracker.ownership.pinset_histories.run_in_thread", check_for_ever):
+    with patch("node.tracker.ownership.record_tables.run_in_thread", check_for_ever):
         slow.crash()
         await trio.sleep(120)
 

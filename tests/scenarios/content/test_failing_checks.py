@@ -229,7 +229,7 @@ def test_other_triggers_do_not_end_a_pause(fault: str, scrub_interval_s: int) ->
             cluster.damage.cause(machine, leaf_of(file), fault)
         else:
             kubo.denied.add(leaf_of(file))
-            await tracker_of(machine).damage.suspect([file.cid])
+            await tracker_of(machine).damage.mark_unverified([file.cid])
         kubo.restart()
         await trio.sleep(80)
         seconds_with_reads = 0

@@ -14,7 +14,7 @@ from node.consensus import Consensus
 from node.content.counts.repair_queue import RepairQueue
 from node.content.members.holders import Holders
 from node.tracker.integrity.healer import Healer
-from node.tracker.ownership.borrowed_pins import BorrowedPins
+from node.tracker.ownership.not_owned_pins import NotOwnedPins
 from node.tracker.verification import UNHEALABLE
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
@@ -353,7 +353,7 @@ def pins_of(machine: Machine) -> dict[bytes, tuple[str, str]]:
 
 
 def borrowed(machine: Machine) -> list[tuple[bytes]]:
-    return machine.backend.owned_pins.histories.record.read("SELECT cid FROM borrowed")
+    return machine.backend.owned_pins.tables.record.read("SELECT cid FROM borrowed")
 
 
 @pytest.mark.parametrize(
@@ -384,7 +384,7 @@ async def test_start_finds_the_operators_pins_that_an_earlier_release_did_not_li
     cluster: Cluster,
 ) -> None:
     first, _, offsite = cluster.machines
-    with patch.object(BorrowedPins, "add"):
+    with patch.object(NotOwnedPins, "add"):
         [file] = await stored_by_operator(cluster, "recursive", 1)
     assert not borrowed(offsite)
 
@@ -421,7 +421,7 @@ def full_disk(machine: Machine):
         transaction.error = sqlite3.OperationalError("database or disk is full")
         transaction.error.sqlite_errorcode = sqlite3.SQLITE_FULL
 
-    return patch.object(machine.backend.owned_pins.histories.record, "_commit", refuse)
+    return patch.object(machine.backend.owned_pins.tables.record, "_commit", refuse)
 
 
 @pytest.mark.parametrize("is_full_at_move", [False, True])
@@ -447,10 +447,10 @@ async def test_full_disk_does_not_undo_the_move_of_an_operators_pin(
 @scenario(**_SITES)
 async def test_move_while_an_operators_pin_is_recorded_is_not_undone(cluster: Cluster) -> None:
     first, second, offsite = cluster.machines
-    with patch.object(BorrowedPins, "add"):
+    with patch.object(NotOwnedPins, "add"):
         [file] = await stored_by_operator(cluster, "recursive", 1)
-    histories = offsite.backend.owned_pins.histories
-    write = histories.record.write
+    tables = offsite.backend.owned_pins.tables
+    write = tables.record.write
 
     async def write_after_move(statement: str, *parameters: object) -> None:
         if "INTO borrowed" in statement:
@@ -458,8 +458,8 @@ async def test_move_while_an_operators_pin_is_recorded_is_not_undone(cluster: Cl
             await trio.sleep(5)
         await write(statement, *parameters)
 
-    with patch.object(histories.record, "write", write_after_move):
-        await histories.borrowed.add([file.cid])
+    with patch.object(tables.record, "write", write_after_move):
+        await tables.not_owned.add([file.cid])
     offsite.crash(2)
     await trio.sleep(40)
 

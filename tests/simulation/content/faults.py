@@ -84,7 +84,7 @@ def _slow_syncs(*requests: str, **fields: object) -> dict[str, object]:
     return _brief(*requests, **managed | fields)
 
 
-_UNSYNCED = "tracker.ownership.unsynced_pins:UnsyncedPins"
+_VERDICTS = "tracker.ownership.verdicts:Verdicts"
 _BATCH_WITHOUT_SYNC = _fault(
     "a batch of pins returns before its sync",
     "ipfs.daemon:IPFSDaemon.pin_present",
@@ -232,7 +232,7 @@ FAULTS = (
     ),
     _fault(
         "an upload makes no pin of its own",
-        "tracker.ownership.owned_pins:OwnedPins.keep",
+        "tracker.ownership.upload_pins:UploadPins.keep",
         "if not (pin_together and await pin_together(cid)):",
         "if False:",
         "an upload has its copies",
@@ -366,8 +366,8 @@ FAULTS = (
     ),
     _fault(
         "a lost pin counts again without a verification",
-        "tracker.ownership.owned_pins:OwnedPins.note_lost",
-        "await self.damage.suspect(cids)",
+        f"{_VERDICTS}.note_lost",
+        "await self._marks.mark_unverified(cids)",
         "pass",
         "copies heal",
     ),
@@ -772,8 +772,8 @@ FAULTS = (
     ),
     _fault(
         "a pin gets no mark",
-        f"{_UNSYNCED}.mark",
-        "self._is_needed and cids",
+        f"{_VERDICTS}.make_pins",
+        "self._syncs_blocks and cids",
         "False",
         durable_copies.PINNED,
     ),
@@ -786,8 +786,8 @@ FAULTS = (
     ),
     _fault(
         "an unrecorded pin counts",
-        f"{_UNSYNCED}.unknown_among",
-        "not (self._is_needed and cids)",
+        f"{_VERDICTS}.unrecorded_among",
+        "not (self._syncs_blocks and cids)",
         "True",
         durable_copies.PINNED,
     ),

@@ -412,7 +412,7 @@ class Member:
                 sizes = {cid: self.sizes[cid] for cid in cids if cid in self.sizes}
                 return STORED_SIZES.reply.encode(SizesReply(sizes=sizes))
             if method == PIN_TRACKER_VERIFY:
-                tracker = SimpleNamespace(verify=partial(self._verify, peer), has_made=bool)
+                tracker = SimpleNamespace(verify=partial(self._verify, peer), is_newly_pinned=bool)
                 return VERIFY_REPLY.encode(await verify(tracker, VERIFY_REQUEST.decode(argument)))
             if method == PIN_TRACKER_STATUSES:
                 cids = STATUSES_REQUEST.decode(argument).cids
@@ -423,7 +423,7 @@ class Member:
 
         self.client.call, self.tracker.status = call, partial(status, self.consensus.peer_id)
         self.tracker.verify = partial(self._verify, self.consensus.peer_id)
-        self.tracker.has_made = bool
+        self.tracker.is_newly_pinned = bool
         self.ipfs.repo_stat = partial(repo_stat, self.consensus.peer_id)
         return self
 
@@ -482,6 +482,7 @@ class Member:
         allocate_by=("freespace",),
         rank=None,
         owned_pins=None,
+        upload_pins=None,
         absences=None,
         **options,
     ) -> ContentParts:
@@ -508,6 +509,7 @@ class Member:
                 tracker=self.tracker,
                 retry_failed=getattr(self.tracker, "recover_all", None),
                 owned_pins=owned_pins,
+                upload_pins=upload_pins,
                 absences=absences,
             ),
             candidates=partial(

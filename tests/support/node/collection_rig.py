@@ -95,7 +95,7 @@ class Tracker(survey_rig.Tracker):
     def pinning(self) -> list[PinInfo]:
         return self._infos(TrackerStatus.PINNING)
 
-    def has_made(self, _cid: bytes) -> bool:
+    def is_newly_pinned(self, _cid: bytes) -> bool:
         return False
 
     def recover_all(self) -> AsyncIterator[PinInfo]:

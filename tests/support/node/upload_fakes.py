@@ -78,7 +78,7 @@ class Holder:
     received: int = 0
     """The number of blocks that were sent to it."""
 
-    def has_made(self, _cid: bytes) -> bool:
+    def is_newly_pinned(self, _cid: bytes) -> bool:
         return not self.had_pin
 
     async def verify(self, cids, *, max_age_s: float, wait_s: float, heals: bool):
@@ -109,7 +109,7 @@ class Holder:
 
 @dataclass
 class Cluster(FakeIPFS):
-    """Stands in for the IPFS daemon, owned_pins, tracker, RPC client and directory."""
+    """Stands in for the IPFS daemon, upload_pins, tracker, RPC client and directory."""
 
     pinning = ()
     is_configured = True
@@ -135,8 +135,8 @@ class Cluster(FakeIPFS):
     blocks_read: int = 0
     missing: MissingMethods = field(default_factory=MissingMethods)
 
-    def has_made(self, cid: bytes) -> bool:
-        return self.own.has_made(cid)
+    def is_newly_pinned(self, cid: bytes) -> bool:
+        return self.own.is_newly_pinned(cid)
 
     async def verify(self, cids, **options):
         found = await self.own.verify(cids, **options)
@@ -162,7 +162,7 @@ class Cluster(FakeIPFS):
 
     def content(self, ipfs=None, **options) -> ContentParts:
         parts = Member(self.consensus, self.monitor, self, self, self, ipfs or self).content(
-            **{"owned_pins": self} | options
+            **{"upload_pins": self} | options
         )
         # A member's first write after a start waits for the other voters' clocks. These tests count the calls
         # and the delays of later uploads, so they turn that wait off. ``test_clocks.py`` covers it.

@@ -66,13 +66,13 @@ async def upload(
     peer: Peer, error: type[Exception], commit_s: float = 0, *, is_batched: bool = False
 ) -> None:
     """Upload ``A``. The commit of its pin ends with ``error`` after ``commit_s``."""
-    owned_pins = peer.tracker.owned_pins
+    upload_pins = peer.tracker.upload_pins
 
     async def pin_in_batch(root: bytes) -> bool:
-        return all(await owned_pins.pin_uploads([root]))
+        return all(await upload_pins.pin_uploads([root]))
 
     with suppress(error):
-        async with owned_pins.keep(A, pin_in_batch if is_batched else None):
+        async with upload_pins.keep(A, pin_in_batch if is_batched else None):
             await trio.sleep(commit_s)
             raise error("the commit has failed")
 

@@ -61,11 +61,11 @@ async def test_pin_of_an_upload_stays_new_in_a_burst(tmp_path, autojump_clock) -
     async with running(tmp_path) as peer:
         await _batches_of(peer)
 
-        async with peer.tracker.owned_pins.keep(cid("b")):
+        async with peer.tracker.upload_pins.keep(cid("b")):
             await _write(peer, "a")
             await _write(peer, "b")
 
-        assert peer.tracker.has_made(cid("b"))
+        assert peer.tracker.is_newly_pinned(cid("b"))
 
 
 @pytest.mark.slow

@@ -188,7 +188,7 @@ def test_request_to_verify_beyond_its_limits_is_refused(request_: VerifyRequest)
 
 async def test_failing_tracker_answers_not_checked_within_the_size_of_a_reply() -> None:
     class Failing(Tracker):
-        has_made = bool
+        is_newly_pinned = bool
 
         async def verify(self, *_: object, **__: object) -> None:
             raise IPFSError("é" * 5000)

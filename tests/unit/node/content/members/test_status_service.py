@@ -80,20 +80,23 @@ async def test_lagging_member_reports_when_it_has_the_index_of_the_caller(
     assert (0.05, not is_commit_sent) == (trio.current_time(), bool(syncs))
 
 
-@pytest.mark.parametrize("has_made", [True, False, None])
+@pytest.mark.parametrize("is_newly_pinned", [True, False, None])
 async def test_member_asks_for_a_verification_of_a_pin_that_it_had_before(
-    autojump_clock, has_made: bool | None
+    autojump_clock, is_newly_pinned: bool | None
 ) -> None:
     info = PinInfo(cid=CID, status=TrackerStatus.PINNED, since=1, peer=OWN)
     tracker = Tracker(infos={CID: info})
-    if has_made is not None:  # A program's own tracker need not verify.
-        tracker.verify, tracker.has_made = pytest.fail, lambda _cid: has_made
+    if is_newly_pinned is not None:  # A program's own tracker need not verify.
+        tracker.verify, tracker.is_newly_pinned = pytest.fail, lambda _cid: is_newly_pinned
     consensus = SimpleNamespace(peer_id=OWN, raft=SimpleNamespace(leader=lambda: str(OWN)))
     method = status_methods(consensus, tracker)[str(SETTLED)]
 
     reply = SETTLED.reply.decode(await method(OTHER, encode_bytes(CID)))
 
-    assert (TrackerStatus.PINNED, has_made is False) == (reply.info.status, reply.must_verify)
+    assert (TrackerStatus.PINNED, is_newly_pinned is False) == (
+        reply.info.status,
+        reply.must_verify,
+    )
 
 
 @pytest.mark.parametrize(("waits", "pinned_s"), [(True, 0.02), (True, math.inf), (False, 0.02)])
@@ -111,7 +114,10 @@ async def test_member_waits_briefly_for_many_pins_and_names_those_that_it_had_be
         return [PinInfo(cid=cid, status=found[cid], since=1, peer=OWN) for cid in cids]
 
     tracker = SimpleNamespace(
-        hurry=hurry, statuses_at_once=statuses_at_once, verify=pytest.fail, has_made=CID.__eq__
+        hurry=hurry,
+        statuses_at_once=statuses_at_once,
+        verify=pytest.fail,
+        is_newly_pinned=CID.__eq__,
     )
 
     found = await own_statuses(tracker, [CID, old], waits=waits)

@@ -21,7 +21,7 @@ async def asked(folder, kubo, *, is_managed=True, may_unpin=True):
     ipfs = daemon_of(kubo)
     ipfs.is_managed, ipfs.is_unpin_disabled = is_managed, not may_unpin
     async with holder(folder, ipfs, pins=()) as peer, trio.open_nursery() as nursery:
-        early_pins = EarlyPins(peer.consensus, None, ipfs, peer.tracker.owned_pins)
+        early_pins = EarlyPins(peer.consensus, None, ipfs, peer.tracker.upload_pins)
         nursery.start_soon(run_all, early_pins.tasks)
         await early_pins.methods()[str(PIN_EARLY)](OTHER, PIN_EARLY.argument.encode(ROOT))
         await trio.sleep(1)
@@ -37,7 +37,7 @@ async def test_early_pin_serves_the_commit_and_is_the_clusters(tmp_path, autojum
         peer.consensus.pin(PIN)
         await peer.until(TrackerStatus.PINNED)
         await trio.sleep(60)
-        assert (1, True) == (kubo.calls["pin/add"], peer.tracker.has_made(ROOT))
+        assert (1, True) == (kubo.calls["pin/add"], peer.tracker.is_newly_pinned(ROOT))
 
         peer.consensus.unpin(PIN)
         await trio.sleep(5)

@@ -51,10 +51,10 @@ def pin_of(factor: int, *holders: PeerID) -> Pin:
 
 
 async def store(
-    cluster: Cluster, factor: int = -1, *named: PeerID, has_owned_pins: bool = True, **flags: bool
+    cluster: Cluster, factor: int = -1, *named: PeerID, has_upload_pins: bool = True, **flags: bool
 ) -> list[PeerID]:
-    owned_pins = cluster if has_owned_pins else None
-    uploads = cluster.content(owned_pins=owned_pins).uploads
+    upload_pins = cluster if has_upload_pins else None
+    uploads = cluster.content(upload_pins=upload_pins).uploads
     options = pin_of(factor).replace(user_allocations=tuple(peer.multihash for peer in named))
     [(_, holders)] = await uploads.store([ROOT], options, timeout_s=10, **flags)
     return holders
@@ -210,10 +210,10 @@ async def test_local_upload_of_pinned_content_is_allocated_to_this_peer(
     assert OWN == (await store(cluster, 1, is_local=True))[0]
 
 
-async def test_local_upload_without_owned_pins_waits_for_the_holder(
+async def test_local_upload_without_upload_pins_waits_for_the_holder(
     cluster: Cluster, autojump_clock: object
 ) -> None:
-    await store(cluster, 1, THIRD, is_local=True, has_owned_pins=False)
+    await store(cluster, 1, THIRD, is_local=True, has_upload_pins=False)
 
     assert {THIRD} == cluster.copies()
 

@@ -99,15 +99,14 @@ class Machine:
         with PinRecord.open(self.folder / "pins.sqlite", inline=True) as self.record:
             self.damage = DamageMarks(self.clock)
             await self.damage.open(self.record, can_verify=True)
-            histories = SimpleNamespace(
-                record=self.record, damage=self.damage, has_entered=trio.Event()
-            )
+            histories = SimpleNamespace(has_entered=trio.Event())
             histories.has_entered.set()
             self._share = Share(OWN, SimpleNamespace(is_configured=True))
             self._share.catch_up = self._catch_up
             self.stopped = Notice()
             self.operations = Operations(self.folder, pytest.fail)
             scrub = Scrub(
+                self,
                 self,
                 histories,
                 self._share,

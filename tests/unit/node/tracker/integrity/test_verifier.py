@@ -175,18 +175,18 @@ async def test_direct_pin_is_verified_by_its_root_alone(tmp_path, autojump_clock
         assert 2 == reads(peer)
 
 
-async def test_has_made_is_true_only_until_the_pin_is_written_again(
+async def test_copy_is_newly_pinned_only_until_the_pin_is_written_again(
     tmp_path, autojump_clock
 ) -> None:
     async with running(tmp_path) as peer:
         await peer.until_idle()
         peer.consensus.pin(pin("a"))
         await trio.sleep(1)
-        assert peer.tracker.has_made(cid("a"))
+        assert peer.tracker.is_newly_pinned(cid("a"))
         peer.consensus.pin(pin("a"))
-        assert not peer.tracker.has_made(cid("a"))
+        assert not peer.tracker.is_newly_pinned(cid("a"))
         await trio.sleep(1)
-        assert not peer.tracker.has_made(cid("a"))
+        assert not peer.tracker.is_newly_pinned(cid("a"))
 
 
 async def test_root_that_had_a_direct_pin_is_not_new(tmp_path, autojump_clock) -> None:
@@ -196,7 +196,7 @@ async def test_root_that_had_a_direct_pin_is_not_new(tmp_path, autojump_clock) -
         peer.consensus.pin(pin("a"))
         await trio.sleep(1)
         assert PinMode.RECURSIVE == peer.ipfs.pinned[cid("a")]
-        assert not peer.tracker.has_made(cid("a"))
+        assert not peer.tracker.is_newly_pinned(cid("a"))
 
 
 @pytest.mark.slow
@@ -221,7 +221,7 @@ async def test_suspect_copy_counts_if_its_store_turns_out_unable_to_verify(
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await until_measured(peer)
-        await peer.tracker.owned_pins.note_lost([cid("a")])
+        await peer.tracker.verdicts.note_lost([cid("a")])
         peer.tracker._ipfs.can_verify = False
         await trio.sleep(5)
         assert (TrackerStatus.PINNED, 0) == (await peer.status("a"), reads(peer))

@@ -66,7 +66,7 @@ async def test_unpin_voids_a_verification(tmp_path, autojump_clock, roots, read_
         await settle()
 
         assert Finding.NOT_CHECKED is await finding(peer, max_age_s=60)
-        assert not peer.tracker.has_made(A)
+        assert not peer.tracker.is_newly_pinned(A)
 
 
 async def test_unpin_voids_the_confirmation_of_a_pin_that_arrives_late(
@@ -121,10 +121,10 @@ async def test_new_damage_voids_the_older_result_of_a_healed_pin(tmp_path, autoj
 async def test_copy_is_not_new_after_a_snapshot(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
-        assert peer.tracker.has_made(A)
+        assert peer.tracker.is_newly_pinned(A)
         install_snapshot(peer, pin("a"))
 
-        assert not peer.tracker.has_made(A)
+        assert not peer.tracker.is_newly_pinned(A)
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ async def test_restart_of_kubo_voids_a_verification(tmp_path, autojump_clock) ->
         peer.ipfs.start()
         await settle()
 
-        assert not peer.tracker.has_made(A)
+        assert not peer.tracker.is_newly_pinned(A)
         assert Finding.DAMAGED is await finding(peer, max_age_s=60)
 
 

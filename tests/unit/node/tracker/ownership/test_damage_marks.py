@@ -39,7 +39,7 @@ async def test_marks_outlast_a_restart(tmp_path) -> None:
             await marks.mark(root, DAMAGED)
         await marks.give_up(given_up)
         await marks.clear(healed)
-        await marks.suspect([A, B])
+        await marks.mark_unverified([A, B])
 
     async with opened(tmp_path) as marks:
         found = marks.among([A, B, given_up, healed])
@@ -49,7 +49,7 @@ async def test_marks_outlast_a_restart(tmp_path) -> None:
 async def test_start_with_a_store_that_cannot_verify_keeps_known_damage(tmp_path) -> None:
     async with opened(tmp_path) as marks:
         await marks.mark(A, DAMAGED)
-        await marks.suspect([B])
+        await marks.mark_unverified([B])
 
     async with opened(tmp_path, can_verify=False) as marks:
         assert {A} == marks.among([A, B]).keys()
@@ -138,7 +138,7 @@ async def test_damage_that_is_found_while_an_older_mark_is_cleared_holds(
     with PinRecord.open(tmp_path / "record", inline=True) as record:
         marks = DamageMarks(lambda: 1)
         await marks.open(record, can_verify=True)
-        await marks.suspect([A])
+        await marks.mark_unverified([A])
         write, record.write_all = record.write_all, write_slowly
         async with trio.open_nursery() as nursery:
             nursery.start_soon(find_damage)
@@ -203,7 +203,7 @@ async def test_old_marks_of_copies_in_the_pinset_do_not_expire(tmp_path, autojum
     with PinRecord.open(tmp_path / "pinned", inline=True) as record:
         marks = DamageMarks(lambda: 1)
         await marks.open(record, can_verify=True)
-        await marks.suspect([A, B])
+        await marks.mark_unverified([A, B])
         await record.add_found([B])
 
     async with running(tmp_path, pin("a"), on_other_peer(pin("b"))) as peer:

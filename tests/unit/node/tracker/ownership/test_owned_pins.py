@@ -121,7 +121,7 @@ async def test_pins_of_an_earlier_identity_are_taken_over_only_on_a_managed_kubo
     tmp_path, autojump_clock, is_managed
 ) -> None:
     async with running(tmp_path, pin("b")) as peer:
-        peer.tracker.owned_pins.histories._ipfs.kubo = object() if is_managed else None
+        peer.tracker.histories._ipfs.kubo = object() if is_managed else None
         peer.ipfs.pins[A] = peer.ipfs.pins[B] = KuboPin("recursive", f"raft-node {OTHER}")
         peer.ipfs.pins[cid("c")] = KuboPin("recursive", "raft-node manual")
         await peer.until_idle()
@@ -334,7 +334,7 @@ async def test_unpin_says_that_it_waits_for_an_upload(tmp_path, autojump_clock) 
     async with running(tmp_path) as peer:
         await peer.until_idle()
         with trio.move_on_after(1):
-            async with peer.tracker.owned_pins.keep(A):
+            async with peer.tracker.upload_pins.keep(A):
                 await trio.sleep_forever()
         await trio.sleep(1)
 
@@ -497,7 +497,7 @@ async def test_pin_of_a_failed_upload_stays_while_its_commit_may_arrive(
 ) -> None:
     async with running(tmp_path) as peer:
         with suppress(error):
-            async with peer.tracker.owned_pins.keep(A):
+            async with peer.tracker.upload_pins.keep(A):
                 await trio.sleep(limits.UPLOAD_IN_DOUBT_S + 40)
                 assert A in peer.ipfs.pinned
                 raise error("no answer")
@@ -513,7 +513,7 @@ async def test_pin_of_a_failed_upload_stays_while_its_commit_may_arrive(
 async def test_pin_of_an_interrupted_upload_is_removed_late(tmp_path, autojump_clock) -> None:
     async with running(tmp_path) as peer:
         with trio.move_on_after(5):
-            async with peer.tracker.owned_pins.keep(A):
+            async with peer.tracker.upload_pins.keep(A):
                 await trio.sleep_forever()
 
     async with running(tmp_path, ipfs=peer.ipfs) as peer:
@@ -527,7 +527,7 @@ async def test_pin_of_an_interrupted_upload_is_removed_late(tmp_path, autojump_c
 @pytest.mark.slow
 async def test_failed_upload_does_not_remove_a_leftover(tmp_path, autojump_clock) -> None:
     async with running(tmp_path, ipfs=await _daemon_with(tmp_path, pin("a")), history=NEW) as peer:
-        async with peer.tracker.owned_pins.keep(A):
+        async with peer.tracker.upload_pins.keep(A):
             pass
         await peer.until_idle()
 

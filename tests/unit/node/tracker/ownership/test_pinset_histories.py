@@ -73,7 +73,7 @@ async def test_pin_from_before_a_fork_does_not_join_the_new_history(
 ) -> None:
     async with running(tmp_path, pin("a")) as peer:
         await peer.until_idle()
-        histories = peer.tracker.owned_pins.histories
+        histories = peer.tracker.histories
         peer.consensus.known_history = FORKED
         peer.consensus.unpin(pin("a"))
 
@@ -89,7 +89,7 @@ async def test_late_operation_leaves_a_leftover_listed(tmp_path, autojump_clock)
     async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
         await peer.until_idle()
 
-        await peer.tracker.owned_pins.histories.join(pin("a"))
+        await peer.tracker.histories.join(pin("a"))
         await settle()
 
         assert A in peer.ipfs.pins
@@ -102,7 +102,7 @@ async def test_leftover_that_is_removed_while_it_joins_is_unpinned(
     kubo = await earlier_run(tmp_path, pin("a"))
     async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
         await peer.until_idle()
-        record = peer.tracker.owned_pins.histories.record
+        record = peer.tracker.tables.record
         moved = pin("a", replication_factor_min=1, replication_factor_max=1)
         moved, join = moved.replace(allocations=(OTHER.multihash,)), record.join
 

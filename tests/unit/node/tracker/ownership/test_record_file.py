@@ -73,7 +73,7 @@ async def make_record(folder: Path) -> StockedKubo:
         peer.ipfs.torn.add(cid("rotten"))
         await peer.tracker.verify([cid("rotten")], max_age_s=0, wait_s=5, heals=False)
         assert TrackerStatus.PIN_ERROR is await peer.status("rotten")
-        await peer.tracker.owned_pins.histories.record.leave(cid("leftover"))
+        await peer.tracker.tables.record.leave(cid("leftover"))
     return peer.ipfs
 
 

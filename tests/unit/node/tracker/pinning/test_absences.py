@@ -30,11 +30,12 @@ class Peer:
         self.peer_id, self.raft = OWN, SimpleNamespace(is_in_sync=True)
         self.slept_s = 1000
         self.share = Share(OWN, SimpleNamespace(is_configured=True))
-        histories = SimpleNamespace(record=record, has_entered=trio.Event())
+        tables = SimpleNamespace(record=record)
+        histories = SimpleNamespace(has_entered=trio.Event())
         histories.has_entered.set()
         self.pin_clock = PinClock(self.clock)
         self.absences = Absences(
-            self, histories, self.share, DaemonState(None), self.clock, self.pin_clock
+            self, tables, histories, self.share, DaemonState(None), self.clock, self.pin_clock
         )
 
     def status(self) -> SimpleNamespace:
@@ -112,13 +113,13 @@ async def test_copy_is_no_longer_ceded_when_the_peer_is_to_keep_it(
 async def test_copy_that_came_back_during_a_restart_is_no_longer_ceded(autojump_clock, tmp_path):
     async with running(tmp_path, pin("back"), pin("away")) as peer:
         await peer.until_pinned("back", "away")
-        record = peer.tracker.owned_pins.histories.record
+        record = peer.tracker.tables.record
         await record.write("INSERT INTO ceded VALUES (?), (?)", (cid("back"), cid("away")))
     moved = on_other_peer(pin("away"))
     async with running(tmp_path, pin("back"), moved, ipfs=peer.ipfs) as peer:
         peer.holders.lacking.update(moved.allocations)
         await trio.sleep(30)
-        record = peer.tracker.owned_pins.histories.record
+        record = peer.tracker.tables.record
         assert [(cid("away"),)] == record.read("SELECT cid FROM ceded")
 
 

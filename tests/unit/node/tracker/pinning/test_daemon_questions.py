@@ -107,7 +107,7 @@ async def test_start_repairs_without_a_list(tmp_path, autojump_clock) -> None:
         await peer.until_idle()
 
         assert set(map(cid, [*range(1, 8), "direct", "borrowed", "new"])) == peer.ipfs.pins.keys()
-        assert cid("borrowed") in peer.tracker.owned_pins.histories.borrowed
+        assert cid("borrowed") in peer.tracker.tables.not_owned
         assert len(peer.ipfs.pins) == peer.tracker._ipfs.activity.pins.total()
         assert 0 == lists(peer.ipfs)
 
@@ -193,7 +193,7 @@ async def test_unrecorded_pin_is_verified_before_it_counts(
     async with managed_holder(tmp_path, kubo, pins=(PIN,)) as own:
         await eventually(lambda: ROOT in kubo.pins, within_s=60, every_s=0.1)
         await trio.sleep(10)
-        await own.tracker.owned_pins.histories.record.remove(ROOT)
+        await own.tracker.tables.record.remove(ROOT)
         del kubo.blocks[LEAVES[0]]
         kubo.commands.clear()
 

@@ -68,7 +68,7 @@ async def test_temporary_pin_of_an_upload_waits_for_a_verification(
 ) -> None:
     async with running(tmp_path) as peer:
         peer.holders.lacking = {OTHER.multihash}
-        async with peer.tracker.owned_pins.keep(cid("a")):
+        async with peer.tracker.upload_pins.keep(cid("a")):
             peer.consensus.pin(on_other_peer(pin("a")))
             await trio.sleep(10)
             assert [] == peer.holders.began

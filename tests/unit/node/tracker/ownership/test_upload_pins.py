@@ -34,7 +34,7 @@ async def test_upload_is_unpinned_only_if_its_commit_has_surely_failed(
         await settle()
 
         assert kept == peer.ipfs.pins.keys()
-        assert bool(kept) == peer.tracker.has_made(A)
+        assert bool(kept) == peer.tracker.is_newly_pinned(A)
 
 
 @pytest.mark.parametrize("is_batched", [False, True])
@@ -141,10 +141,10 @@ async def test_upload_of_pinned_content_is_no_new_copy(tmp_path, autojump_clock,
     """Members do not verify a new copy. Content that was pinned before the upload may be damaged."""
     async with running(tmp_path, pin("a", max_depth=depth)) as peer:
         await peer.until_idle()
-        assert peer.tracker.has_made(A)
+        assert peer.tracker.is_newly_pinned(A)
         await upload(peer, NoLeader)
 
-        assert not peer.tracker.has_made(A)
+        assert not peer.tracker.is_newly_pinned(A)
 
 
 async def test_peer_that_was_never_in_sync_refuses_an_upload(tmp_path, autojump_clock) -> None:
@@ -206,7 +206,7 @@ async def test_upload_of_a_direct_leftover_awaits_its_commit_if_it_begins_during
     kubo = await earlier_run(tmp_path, direct)
     async with running(tmp_path, ipfs=kubo, history=NEW_HISTORY) as peer:
         await peer.until_idle()
-        record = peer.tracker.owned_pins.histories.record
+        record = peer.tracker.tables.record
 
         async def write_slowly(writes, write=record.write_all, **options):
             async with disk:

@@ -135,7 +135,7 @@ async def test_cancelled_upload_leaves_a_pin_that_counts_only_after_the_sync(
     async with managed_holder(tmp_path, kubo, pins=()) as own:
         kubo.add_blocks(BLOCKS)
         with trio.move_on_after(1):
-            async with own.tracker.owned_pins.keep(ROOT):
+            async with own.tracker.upload_pins.keep(ROOT):
                 pytest.fail("the upload does not wait for the sync")
         own.consensus.pin(PIN)
 
@@ -237,7 +237,7 @@ async def test_own_pin_without_an_entry_counts_only_after_a_verification(
     folder = tmp_path / "earlier" if is_record_new else tmp_path
     folder.mkdir(exist_ok=True)
     async with managed_holder(folder, slow_kubo(), pins=()) as own:
-        name = own.tracker.owned_pins.histories.pin_name
+        name = own.tracker.owned_pins._pin_name
         await trio.sleep(5)
     kubo = kubo_with_torn_pin(name)
     # The first status is requested before the peer has the list of Kubo's pins.
@@ -259,7 +259,7 @@ async def test_direct_pin_vouches_for_no_leaf_of_a_later_recursive_one(
             kubo.pins[ROOT] = KuboPin("recursive", "mine")
         else:
             with trio.move_on_after(1):
-                async with own.tracker.owned_pins.keep(ROOT):
+                async with own.tracker.upload_pins.keep(ROOT):
                     pytest.fail("the upload does not wait for the sync")
     kubo.lose_power()
 

@@ -1,13 +1,14 @@
-"""Lists the pins allocated to this peer whose content the operator had already pinned on the daemon.
+"""Lists the pins allocated to this peer whose content the operator had already pinned on Kubo.
 
-A holder makes no pin of content that its operator has pinned. It *borrows* the operator's pin. With this
-list, it can take such a pin back after an absence (``node.tracker.pinning.absences``). Invariants:
+A holder makes no pin of content that its operator has pinned. It uses the operator's pin, but does not own
+it. With this list, it can take such a pin back after an absence (``node.tracker.pinning.absences``).
+Invariants:
 
 1. No CID is both here and in the table ``pins``. So this list never allows an unpin.
 2. A CID enters the list only if this peer is a holder, and is not leaving in a move.
 3. When the pin is moved or removed, the CID gets an unpin operation. ``UnpinEvidence`` ends that operation
-   with :meth:`BorrowedPins.give_back`, unless this peer may take the pin back.
-4. If a CID cannot be written, its pin still succeeds. The next comparison with the daemon adds the CID.
+   with :meth:`NotOwnedPins.remove`, unless this peer may take the pin back.
+4. If a CID cannot be written, its pin still succeeds. The next comparison with Kubo adds the CID.
 """
 
 from collections.abc import Callable, Container, Sequence
@@ -22,7 +23,7 @@ from node import limits
 from node.pinset.holders import stays_holder_in
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.pin_record import PinRecord, for_each
-from pinstate.state import PinState
+from node.tracker.share import Share
 from raft_over_libp2p.errors import StorageError
 
 _ADD: Final = (
@@ -34,14 +35,12 @@ _PAGE: Final = "SELECT cid FROM borrowed WHERE cid > ? AND cid <= ? ORDER BY cid
 
 
 @dataclass(eq=False, repr=False)
-class BorrowedPins:
+class NotOwnedPins:
     """The table ``borrowed`` in the record of pins."""
 
     _record: Callable[[], PinRecord]
-    _pinset: Callable[[], PinState]
+    _share: Share
     _own: PeerID
-    _review: Callable[[bytes], None]
-    """Called with a CID to plan its unpin operation anew, unless this peer is a holder."""
 
     def __contains__(self, cid: bytes) -> bool:
         with suppress(StorageError):
@@ -51,35 +50,35 @@ class BorrowedPins:
     async def add(self, cids: Sequence[bytes]) -> list[bytes]:
         """List those of ``cids`` that this peer holds without a pin of its own. Return the new entries.
 
-        The daemon has pinned all of ``cids``.
+        Kubo has pinned all of ``cids``.
         """
         with suppress(StorageError):
             known = self._record().copies_among(cids)
             if new := await self._staying([cid for cid in cids if cid not in known]):
                 await self._record().write(*for_each(_ADD, (), new))
                 # A user may have allocated a pin to other members during the write. If that pin stayed
-                # listed as borrowed, this peer could take it back after a restart.
+                # in this list, this peer could take it back after a restart.
                 with trio.CancelScope(shield=True):
                     staying = set(await self._staying(new))
-                    await self.give_back([cid for cid in new if cid not in staying])
+                    await self.remove([cid for cid in new if cid not in staying])
                     return [cid for cid in new if cid in staying]
         return []
 
     async def _staying(self, cids: Sequence[bytes]) -> list[bytes]:
         """Return those of a page of ``cids`` that this peer holds, and is not leaving."""
-        await look_up(self._pinset(), cids)
-        encoded = self._pinset().encoded
+        await look_up(self._share.catch_up(), cids)
+        encoded = self._share.catch_up().encoded
         return [cid for cid in cids if (pin := encoded(cid)) and stays_holder_in(self._own, pin)]
 
     def among(self, cids: Sequence[bytes]) -> list[bytes]:
-        """Return those of a page of ``cids`` that are borrowed. Raises ``StorageError``."""
+        """Return those of a page of ``cids`` that are in this list. Raises ``StorageError``."""
         return [cid for (cid,) in self._record().read_among("SELECT cid FROM borrowed", cids)]
 
-    async def give_back(self, cids: Sequence[bytes]) -> None:
+    async def remove(self, cids: Sequence[bytes]) -> None:
         """Delete the rows of ``cids``, and end their unpin operations. Raises ``StorageError``."""
         await self._record().write_each(_REMOVE, (), cids)
         for cid in cids:
-            self._review(cid)
+            self._share.review(cid)
 
     async def review(self, after: bytes, last: bytes, wanted: Container[bytes]) -> None:
         """Plan an unpin operation for each listed CID above ``after`` and up to ``last``.
@@ -89,6 +88,6 @@ class BorrowedPins:
         while page := self._record().read(_PAGE, after, last, limits.RECORD_PAGE_PINS):
             for (cid,) in page:
                 if cid not in wanted:
-                    self._review(cid)
+                    self._share.review(cid)
             after = page[-1][0]
             await trio.lowlevel.checkpoint()
