@@ -17,7 +17,7 @@ import trio
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.api.allocator import Allocator
-from node.blocks.admission import Admission
+from node.blocks.admission import OfferAdmission
 from node.blocks.serving import block_methods
 from node.blocks.sources import BlockSources
 from node.config import NodeConfig
@@ -146,7 +146,7 @@ class Member:
             )
 
         # What this peer stores, and how much space it has.
-        account = account_for(ipfs)
+        account = account_for(ipfs, lambda: space.totals)
         sources = BlockSources(own, consensus.peers, client)
         record = folder.store_pins if ipfs.is_store else folder.ipfs_pins
         tracker = tracker or IPFSTracker(
@@ -282,7 +282,7 @@ class Member:
             | directory.methods()
             | services.methods()
             | block_methods(ipfs, parts.guard)
-            | Admission(ipfs, account, sources, folder.path).methods()
+            | OfferAdmission(ipfs, account, sources, folder.path).methods()
             | status_methods(consensus, tracker)
             | verify_method(tracker)
             | cordon.methods()

@@ -11,7 +11,7 @@ the estimate is a range. Invariants:
    largest copy. Neither depends on how the garbage arose, so a restart hides none.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from enum import Flag, auto
 from typing import Final, NamedTuple
@@ -46,6 +46,10 @@ class SizeTotals(NamedTuple):
     largest_bytes: int
 
 
+type ReadTotals = Callable[[], SizeTotals | None]
+"""Returns the present sizes of the copies, or None if the tracker does not know them."""
+
+
 class Estimate(NamedTuple):
     """The range in which the garbage lies."""
 
@@ -58,12 +62,10 @@ class Estimate(NamedTuple):
 class Garbage:
     """What is known about the blocks that no pin covers."""
 
-    def __init__(self, sizes: Sizes) -> None:
-        self._sizes = sizes
+    def __init__(self, sizes: Sizes, totals: ReadTotals) -> None:
+        self._sizes, self._totals = sizes, totals
         self.hints = GarbageHint(0)
         """What may have left garbage since the last collection."""
-        self.totals: SizeTotals | None = None
-        """The sizes of the copies, as they were last read from the tracker's record."""
         self.collection_count = 0
         self.unpins = Notice[[]]()
         """Sent before and after this peer removes pins."""
@@ -73,7 +75,7 @@ class Garbage:
 
     def estimate(self, unstored_pins: int = 0) -> Estimate:
         """Return the estimate. ``unstored_pins`` have failed or are running, so they need no size."""
-        size_bytes, totals = self._sizes.size_bytes, self.totals
+        size_bytes, totals = self._sizes.size_bytes, self._totals()
         # What a collection has kept is no garbage. It may be the operator's own pins, which have no size.
         is_clean = self.collection_count and not self.hints
         least_bytes = 0 if is_clean else None

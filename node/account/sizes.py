@@ -53,13 +53,18 @@ class Sizes:
         below_limit_bytes = self.limit_bytes - self.size_bytes if self.is_enforced else math.inf
         return min(below_limit_bytes, self.above_floor_bytes)
 
+    @property
+    def has_room(self) -> bool:
+        """Whether this peer admits any content. An unmanaged Kubo has room even when it is full."""
+        return self.free_bytes > 0
+
     def push_bytes(self, *, has_begun: bool, garbage_bytes: float = 0) -> float:
         """Return how much another member may push.
 
         A push may exceed the limit by ``OVERDRAFT_SHARE`` of it, and by a further ``garbage_bytes``. It never
         passes the floor. A member without free space grants this only to a push that has begun.
         """
-        if not self.is_enforced or (self.free_bytes <= 0 and not has_begun):
+        if not self.is_enforced or not (self.has_room or has_begun):
             return self.free_bytes
         overdrawn_bytes = (1 + OVERDRAFT_SHARE) * self.limit_bytes - self.size_bytes
         return min(overdrawn_bytes + garbage_bytes, self.above_floor_bytes)

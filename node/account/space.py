@@ -14,7 +14,7 @@ from typing import Final, Self
 
 import trio
 
-from node.account.garbage import Garbage
+from node.account.garbage import Garbage, ReadTotals
 from node.account.needs import Requests, WaitingPins
 from node.account.reservations import Reservation, Reservations
 from node.account.sizes import Sizes
@@ -41,10 +41,10 @@ class NoRoom(IPFSError):
 class SpaceAccount(Sizes):
     """The space of this peer's repository: what is used, reserved, garbage and needed."""
 
-    def __init__(self, *, is_enforced: bool) -> None:
+    def __init__(self, *, is_enforced: bool, totals: ReadTotals = lambda: None) -> None:
         super().__init__(is_enforced=is_enforced)
         self.reservations = Reservations(self)
-        self.garbage = Garbage(self)
+        self.garbage = Garbage(self, totals)
         self.waiting = WaitingPins(self, self.reservations)
         self.requests = Requests(self, self.garbage)
         self.changed = Notice[[]]()
@@ -82,7 +82,7 @@ class SpaceAccount(Sizes):
             else f"its limit is {_megabytes(self.limit_bytes)}"
         )
         state = "it is full"
-        if needed_bytes and self.free_bytes > 0:
+        if needed_bytes and self.has_room:
             left_bytes = self.unreserved_bytes()
             state = (
                 f"the content needs {_megabytes(needed_bytes)} or more, and {_megabytes(left_bytes)} are "

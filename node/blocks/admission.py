@@ -47,16 +47,16 @@ PASSING: Final = Cause.COLLECTING | Cause.PROMISED
 """After a refusal with one of these causes, an upload waits and asks again."""
 ANSWER_S: Final = 3.0
 """A holder that cannot decide about an upload in this time asks for its blocks, and decides about each."""
-_RIVAL_UPLOADS: Final = 8
+_CONCURRENT_UPLOADS: Final = 8
 """A holder fetches an upload after its commit only if this many of that size would fit."""
-_CUT_PAUSES: Final = Backoff(600.0, 86_400.0, growth=4)
+_ABORT_PAUSES: Final = Backoff(600.0, 86_400.0, growth=4)
 _PAUSED: Final = (
     f"{NO_ROOM}, or had none: its disk filled up during two fetches. "
     "The next one follows a pause, more room, or `raft-node pin recover`"
 )
 _RESERVED: Final = f"{NO_ROOM} until other uploads have ended, or other pins have arrived"
 _MORE_ROOM: Final = 1.25
-_MAX_CUT_PINS: Final = 4096
+_MAX_ABORTED_PINS: Final = 4096
 _SMALL_BYTES: Final = 256 * 1024
 """A waiting pin that needs at most this much makes almost any garbage worth a collection. A full member
 then skips the count of absent blocks for other pins, which would cost the other members a call each."""
@@ -91,7 +91,7 @@ OFFER: Final = RemoteMethod(
 )
 
 
-class _Cut(NamedTuple):
+class _Abort(NamedTuple):
     """A fetch that the floor has ended."""
 
     at: float
@@ -167,7 +167,7 @@ async def admit_go_upload(
 
 
 @dataclass(eq=False, repr=False)
-class Admission:
+class _Admission:
     """Compares whole DAGs with the room of this member."""
 
     _ipfs: IPFSDaemon
@@ -175,18 +175,26 @@ class Admission:
     _sources: BlockSources
     _scratch: Path
 
-    def __post_init__(self) -> None:
-        self._reservations = self._account.reservations
-        self._cuts: dict[bytes, _Cut] = {}
+    async def _lacking_bytes(self, pin: Pin) -> int:
+        """Count the absent bytes, but stop far beyond the free space. An unknown size counts as one byte."""
+        enough_bytes = int(2 * max(self._account.push_bytes(has_begun=True), 0)) + TIGHT_BYTES
+        search, is_recursive = BlockSearch(self._sources, self._ipfs, pin), bool(pin.max_depth)
+        async with aclosing(BlockList(self._scratch)) as blocks:
+            lacking = LackingBlocks(self._ipfs, search, blocks)
+            with scratch_errors():
+                found = await lacking.count(pin.cid, 0, enough_bytes, is_recursive=is_recursive)
+        return 1 if found == math.inf else int(found)
 
-    # -- uploads
+
+class OfferAdmission(_Admission):
+    """Answers the members that are about to send an upload."""
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other members call."""
         return OFFER.handler(self._answer)
 
     async def _answer(self, _sender: PeerID, offer: Offer) -> Acceptance:
-        account, reservations = self._account, self._reservations
+        account, reservations = self._account, self._account.reservations
         needed_bytes = offer.size_bytes if offer.cid else 1
         with trio.move_on_after(ANSWER_S) as counting:
             await refresh_if_tight(self._ipfs, account, needed_bytes)
@@ -198,7 +206,9 @@ class Admission:
         if counting.cancelled_caught:
             # The need is unknown. A reservation of all the room would keep out all other content.
             needed_bytes = int(min(needed_bytes, max(room_bytes, 0), TIGHT_BYTES))
-        wants_push = account.is_tight(_RIVAL_UPLOADS * offer.size_bytes) or account.is_disk_full
+        wants_push = (
+            account.is_tight(_CONCURRENT_UPLOADS * offer.size_bytes) or account.is_disk_full
+        )
         if offer.cid:
             fits = reservations.reserve_upload(offer.cid, needed_bytes) is not None
         else:
@@ -206,27 +216,37 @@ class Admission:
         if not fits:
             if not (offer.may_collect and (offer.cid or account.could_hold(offer.size_bytes))):
                 raise account.refusal(needed_bytes)
-            # A collection would delete a rival's blocks. One that takes little of the room ends before that.
-            rivals = [each for each in reservations.of(Purpose.UPLOAD) if each.cid != offer.cid]
-            has_rival = any(account.is_tight(_RIVAL_UPLOADS * each.size_bytes) for each in rivals)
-            if has_rival and needed_bytes <= room_bytes + account.size_bytes:
+            # A collection would delete the blocks of a concurrent upload. A small one ends before that.
+            others = [each for each in reservations.of(Purpose.UPLOAD) if each.cid != offer.cid]
+            has_large = any(
+                account.is_tight(_CONCURRENT_UPLOADS * each.size_bytes) for each in others
+            )
+            if has_large and needed_bytes <= room_bytes + account.size_bytes:
                 raise NoRoom(_RESERVED, Cause.NO_ROOM | Cause.PROMISED)
             raise ask_for_room(account, needed_bytes, room_bytes)
-        if offer.cid and account.free_bytes > 0:
+        if offer.cid and account.has_room:
             reservations.note_push()
         return Acceptance(wants_push=wants_push, is_managed=account.is_enforced)
 
     def _upload_bytes(self, cid: bytes) -> float:
         """Return how much the upload of ``cid`` may take beside the other reservations."""
-        return self._reservations.spare_bytes(self._account.push_bytes(has_begun=False), cid)
+        return self._account.reservations.spare_bytes(
+            self._account.push_bytes(has_begun=False), cid
+        )
 
     async def _release_pinned_uploads(self) -> None:
         """Release the uploads that were pinned here already. The tracker has no operation that ends them."""
-        if cids := [each.cid for each in self._reservations.of(Purpose.UPLOAD) if each.cid]:
+        if cids := [each.cid for each in self._account.reservations.of(Purpose.UPLOAD) if each.cid]:
             for cid in await self._ipfs.pinned_among(cids):
-                self._reservations.release_upload(cid)
+                self._account.reservations.release_upload(cid)
 
-    # -- pins
+
+@dataclass(eq=False, repr=False)
+class FetchAdmission(_Admission):
+    """Lets the tracker fetch a pin when its content fits."""
+
+    def __post_init__(self) -> None:
+        self._aborts: dict[bytes, _Abort] = {}
 
     async def fetch(self, pin: Pin, attempt: Callable[[], Awaitable[bool]]) -> bool:
         """Return the result of ``attempt``, which makes ``pin``, or False if the root block does not arrive.
@@ -239,7 +259,7 @@ class Admission:
         if not account.is_enforced:
             return await attempt()
         while needed_bytes := await self._needed_bytes(pin):
-            if not (reservation := self._reservations.reserve_fetch(pin.cid, needed_bytes)):
+            if not (reservation := account.reservations.reserve_fetch(pin.cid, needed_bytes)):
                 account.waiting.add(pin.cid, needed_bytes)
                 is_paused = self._paused_bytes(pin.cid)
                 raise NoRoom(_PAUSED, Cause.NO_ROOM) if is_paused else account.refusal(needed_bytes)
@@ -253,36 +273,36 @@ class Admission:
                     await refresh_if_tight(self._ipfs, account)
                     return has_root
             except NoRoom:
-                self._note_cut(pin.cid, room_bytes)
+                self._note_abort(pin.cid, room_bytes)
         return needed_bytes is not None and await attempt()
 
     def forget(self, cid: bytes) -> None:
         """Forget the attempts of a pin that is stored or removed, or that a user wants tried again."""
-        self._cuts.pop(cid, None)
+        self._aborts.pop(cid, None)
         self._account.waiting.discard(cid)
-        self._reservations.release_upload(cid)
+        self._account.reservations.release_upload(cid)
 
-    def _note_cut(self, cid: bytes, room_bytes: float) -> None:
+    def _note_abort(self, cid: bytes, room_bytes: float) -> None:
         # The blocks that have arrived are garbage now. With this hint, their collection needs no pause.
         self._account.garbage.hints |= GarbageHint.FAILED_UPLOAD
-        # Another program, or other content, may have taken the room. So the first cut causes no pause.
-        earlier = self._cuts.pop(cid, None)
-        pause_s = _CUT_PAUSES.after(earlier.pause_s) if earlier else 0
-        self._cuts[cid] = _Cut(trio.current_time(), pause_s, int(_MORE_ROOM * room_bytes) + 1)
-        if len(self._cuts) > _MAX_CUT_PINS:
-            del self._cuts[next(iter(self._cuts))]
+        # Another program, or other content, may have taken the room. So the first abort causes no pause.
+        earlier = self._aborts.pop(cid, None)
+        pause_s = _ABORT_PAUSES.after(earlier.pause_s) if earlier else 0
+        self._aborts[cid] = _Abort(trio.current_time(), pause_s, int(_MORE_ROOM * room_bytes) + 1)
+        if len(self._aborts) > _MAX_ABORTED_PINS:
+            del self._aborts[next(iter(self._aborts))]
 
     def _paused_bytes(self, cid: bytes) -> int:
-        """Return the room that ends the pause of a pin whose fetches were cut, or 0 without a pause."""
-        cut = self._cuts.get(cid)
-        return cut.needed_bytes if cut and trio.current_time() < cut.at + cut.pause_s else 0
+        """Return the room that ends the pause of a pin whose fetches were aborted, or 0 without a pause."""
+        last = self._aborts.get(cid)
+        return last.needed_bytes if last and trio.current_time() < last.at + last.pause_s else 0
 
     async def _needed_bytes(self, pin: Pin) -> int | None:
         """Return the room that ``pin`` needs, or None if its root block does not arrive."""
         ipfs, account = self._ipfs, self._account
         least_bytes = self._paused_bytes(pin.cid) or 1
         await refresh_if_tight(ipfs, account)
-        size_bytes = 0 if account.free_bytes <= 0 else await self._stated_bytes(pin)
+        size_bytes = await self._stated_bytes(pin) if account.has_room else 0
         room_bytes = account.unreserved_bytes(pin.cid)
         if size_bytes is not None and max(size_bytes, least_bytes) <= room_bytes:
             return max(size_bytes, least_bytes)
@@ -308,13 +328,3 @@ class Admission:
                     return None
                 return stated_bytes(await ipfs.get_block(pin.cid))
         return 0
-
-    async def _lacking_bytes(self, pin: Pin) -> int:
-        """Count the absent bytes, but stop far beyond the free space. An unknown size counts as one byte."""
-        enough_bytes = int(2 * max(self._account.push_bytes(has_begun=True), 0)) + TIGHT_BYTES
-        search, is_recursive = BlockSearch(self._sources, self._ipfs, pin), bool(pin.max_depth)
-        async with aclosing(BlockList(self._scratch)) as blocks:
-            lacking = LackingBlocks(self._ipfs, search, blocks)
-            with scratch_errors():
-                found = await lacking.count(pin.cid, 0, enough_bytes, is_recursive=is_recursive)
-        return 1 if found == math.inf else int(found)

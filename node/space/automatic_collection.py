@@ -37,7 +37,7 @@ from typing import Final, Protocol
 import trio
 
 from keys.peer_id import PeerID
-from node.account.garbage import Estimate, GarbageHint
+from node.account.garbage import GarbageHint
 from node.config.file_status import exists
 from node.consensus import Consensus
 from node.errors import IPFSError
@@ -187,7 +187,7 @@ class AutomaticCollection:
         return can_run and (self._is_needed() or self._expects_garbage(self._hints))
 
     def _note_request(self, missing_bytes: int) -> None:
-        if missing_bytes <= self._estimate().most_bytes:
+        if missing_bytes <= self._garbage.estimate().most_bytes:
             self.tasks[0].wake()
 
     def _note_removal(self, cid: bytes) -> None:
@@ -245,17 +245,12 @@ class AutomaticCollection:
 
     # -- whether to collect
 
-    def _estimate(self) -> Estimate:
-        """Give the account the latest sizes of the copies, and return its estimate of the garbage."""
-        self._garbage.totals = self._space.totals
-        return self._garbage.estimate()
-
     def _is_needed(self) -> bool:
         """Tell whether a request, a waiting pin, the floor or a quota needs the space of the garbage."""
         account, hints = self._account, self._garbage.hints
         if not account.is_enforced:
             return False
-        most_bytes = self._estimate().most_bytes
+        most_bytes = self._garbage.estimate().most_bytes
         if account.requests.needs_collection():
             return True
         has_rested = trio.current_time() >= (self._quiet_from or 0) + self._unprompted_s
@@ -292,7 +287,9 @@ class AutomaticCollection:
             hints &= ~GarbageHint.PASSED_UPLOAD
         if hints != GarbageHint.PUSH:
             return bool(hints)
-        return (self._estimate().least_bytes or 0) > _UNPINNED_SHARE * self._account.size_bytes
+        return (
+            self._garbage.estimate().least_bytes or 0
+        ) > _UNPINNED_SHARE * self._account.size_bytes
 
     def _have_uploads_added_up(self) -> bool:
         size_bytes = self._ipfs.activity.block_bytes - self._uploaded_bytes[0]

@@ -16,7 +16,7 @@ from typing import Final
 
 import trio
 
-from node.account.garbage import SizeTotals
+from node.account.garbage import ReadTotals, SizeTotals
 from node.account.space import SpaceAccount
 from node.errors import Cause, IPFSError, IPFSUnavailable
 from node.ipfs.blocks import RepoStat
@@ -46,9 +46,9 @@ _FIRST_SIZE_S: Final = 60.0
 """How long a caller waits if no earlier size can be used: after a start, an error or a collection."""
 
 
-def account_for(ipfs: IPFSDaemon) -> SpaceAccount:
+def account_for(ipfs: IPFSDaemon, totals: ReadTotals) -> SpaceAccount:
     """Return a new account, which learns each size that ``ipfs`` tells, and each write that it refuses."""
-    account = SpaceAccount(is_enforced=ipfs.is_managed)
+    account = SpaceAccount(is_enforced=ipfs.is_managed, totals=totals)
     ipfs.disk.measured.listen(account.note_size)
     ipfs.disk.refused.listen(account.set_disk_full)
     return account
@@ -123,7 +123,6 @@ class IPFSSpace:
 
     def _advice(self, *, collects: bool) -> str:
         unstored = self._parts.tracker.failures[0] + len(self._parts.tracker.pinning)
-        self.account.garbage.totals = self.totals
         return advice(self.account, unstored, collects=collects)
 
     def report(self) -> SpaceReport:

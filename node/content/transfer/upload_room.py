@@ -157,7 +157,7 @@ class UploadRoom:
         account, candidates = self._account, self._candidates()
         full, problem = sorted(map(PeerID.from_bytes, candidates.full)), ""
         # An upload for other holders only passes through this peer, so the limit does not stop it.
-        if account.is_at_floor or (account.free_bytes <= 0 and (is_local or options.is_everywhere)):
+        if account.is_at_floor or (not account.has_room and (is_local or options.is_everywhere)):
             full, problem = [self._own], "this peer's managed Kubo is full"
         elif options.is_everywhere:
             if is_local or len(candidates.members) - len(full) >= limits.EVERYWHERE_COPIES:
@@ -187,7 +187,7 @@ class UploadRoom:
             offer = Offer(size_bytes=size_bytes)
             reply = await OFFER.call(self._client, peer, offer, timeout_s=limits.STATUS_S)
             return reply.is_managed
-        if (account := self._account).free_bytes <= 0:
+        if not (account := self._account).has_room:
             if not account.could_hold(size_bytes):
                 raise account.refusal()
             raise ask_for_room(account, 1, account.free_bytes)

@@ -63,7 +63,7 @@ class Uploader:
         """
         self._pins.check_may_write()
         # Users repair damaged copies with --keep-options, so that must work in a full cluster, too.
-        may_heal, is_full = bool(changes and changes.keeps), self._account.free_bytes <= 0
+        may_heal, is_full = bool(changes and changes.keeps), not self._account.has_room
         if not may_heal:
             await self._room.check(request.pin, body.expected_bytes, is_local=request.is_local)
         reservation = await self._room.make_room(body.expected_bytes)

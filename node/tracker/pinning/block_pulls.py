@@ -134,7 +134,7 @@ class BlockPulls:
         # Many searches run at once. Together they could pass the floor by far, so they take turns near it.
         async with self._turn if self._account.is_tight() else nullcontext():
             await refresh_if_tight(self._ipfs, self._account)
-            if self._account.free_bytes > 0:
+            if self._account.has_room:
                 self._account.check_write()
                 await self._ipfs.put_blocks(blocks)
 

@@ -145,7 +145,7 @@ class MissingRoots:
 
     async def wait_for(self, operation: Operation, pin: Pin) -> bool:
         """Have the daemon fetch the root of ``pin``. Tell whether it has arrived. Raises ``IPFSError``."""
-        if self._account.free_bytes <= 0:
+        if not self._account.has_room:
             # The size of the pin is unknown here, and a guess could start a useless garbage collection.
             # A need of 0 bytes makes the tracker retry the pin, and that retry counts its absent blocks.
             self._account.waiting.add(pin.cid, 0)

@@ -128,7 +128,7 @@ class PinBatches:
 
     async def _run(self, operations: list[Operation], *, is_stalled: bool = False) -> None:
         is_alone = len(operations) == 1 and self._to_workers.has_idle_worker
-        is_skipped = is_alone or self._ipfs.is_store or self._account.free_bytes <= 0
+        is_skipped = is_alone or self._ipfs.is_store or not self._account.has_room
         if not (batch := await self._begin(operations, is_skipped=is_skipped)):
             return
         absent = await self._absent_in(batch)

@@ -21,7 +21,7 @@ import trio
 
 from node import limits
 from node.account.space import SpaceAccount
-from node.blocks.admission import Admission
+from node.blocks.admission import FetchAdmission
 from node.blocks.sources import BlockSources
 from node.config.settings import TrackerConfig
 from node.errors import NO_CAUSE, Cause, IPFSError, IPFSUnavailable
@@ -91,7 +91,7 @@ class Scheduler:
             batch_keys=PAGE_PINS,
         )
         """Pins that fetched nothing. They fail after ``pin_timeout``, also while they wait for a worker."""
-        self._admission = Admission(ipfs, account, self._sources, self._scratch)
+        self._admission = FetchAdmission(ipfs, account, self._sources, self._scratch)
         self.pulls = BlockPulls(
             ipfs, account, share, self._sources, self._scratch, self._start_again, self._note_stop
         )

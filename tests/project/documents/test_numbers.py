@@ -202,7 +202,7 @@ LIMITS = [
     ("less than {} of room", space.TIGHT_BYTES),
     (
         "pauses of up to {}, until there is {} more room",
-        admission._CUT_PAUSES.longest_s,
+        admission._ABORT_PAUSES.longest_s,
         admission._MORE_ROOM - 1,
     ),
     ("that it lacks takes over {}", shared_blocks.BATCH_COUNTS_S),

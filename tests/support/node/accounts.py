@@ -10,9 +10,12 @@ from node.space.ipfs_space import account_for
 
 
 def account_of(ipfs) -> SpaceAccount:
-    """Return the one account of a real or fake client. A member builds it, but most rigs have no member."""
+    """Return the one account of a real or fake client. A member builds it, but most rigs have no member.
+
+    A test sets ``ipfs.copy_totals`` in place of the tracker's sizes.
+    """
     if not hasattr(ipfs, "account"):
-        ipfs.account = account_for(ipfs)
+        ipfs.account = account_for(ipfs, lambda: getattr(ipfs, "copy_totals", None))
     return ipfs.account
 
 

@@ -132,9 +132,7 @@ class Member:
         self.account = account_of(self.ipfs)
         self.sizes: dict[bytes, Size] = {}
         """The record of this member's copies."""
-        self.space = SimpleNamespace(
-            repo_stat=self.ipfs.repo_stat, account=self.account, totals=None
-        )
+        self.space = SimpleNamespace(repo_stat=self.ipfs.repo_stat, account=self.account)
         self.tracker, self.directory = Tracker(self.consensus), _Directory(own=peer, go=go)
         self.client, self.monitor = RpcClient(swarm.host(peer)), cluster_fakes.MetricStore()
         self.owned_pins = SimpleNamespace(has_ever_unpinned=trio.lowlevel.checkpoint)

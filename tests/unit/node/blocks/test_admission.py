@@ -9,7 +9,7 @@ import trio
 
 from node.account.reservations import IDLE_S
 from node.account.space import NoRoom
-from node.blocks.admission import Admission, Offer, admit_blocks
+from node.blocks.admission import FetchAdmission, Offer, OfferAdmission, admit_blocks
 from node.errors import Cause
 from node.rpc.causes import causes_in
 from node.rpc.peer_report import MAX_BYTES
@@ -35,7 +35,8 @@ class Member:
         self.ipfs = daemon_of(kubo)
         self.ipfs.is_managed = True
         self.account = account_of(self.ipfs)
-        self.admission = Admission(self.ipfs, self.account, members.sources, None)
+        self.admission = FetchAdmission(self.ipfs, self.account, members.sources, None)
+        self.offers = OfferAdmission(self.ipfs, self.account, members.sources, None)
         self.attempts = 0
         self.set_room(above_floor)
 
@@ -56,7 +57,7 @@ class Member:
             return False
 
     async def offer(self, dag=FILE):
-        return await self.admission._answer(None, Offer(cid=dag.cid, size_bytes=dag.size_bytes))
+        return await self.offers._answer(None, Offer(cid=dag.cid, size_bytes=dag.size_bytes))
 
 
 @pytest.mark.parametrize(
@@ -170,7 +171,7 @@ async def test_upload_waits_without_a_collection_until_its_rival_has_ended(
     member, requests = Member(7000), []
     member.account.requests.asked.listen(requests.append)
     member.ipfs.pinned_among = AsyncMock(return_value={})
-    await member.admission._answer(None, Offer(cid=A.cid, size_bytes=2000))
+    await member.offers._answer(None, Offer(cid=A.cid, size_bytes=2000))
 
     with pytest.raises(NoRoom) as refusal:
         await member.offer()
@@ -191,7 +192,7 @@ async def test_offer_asks_for_a_collection_only_if_it_may(autojump_clock, may_co
     member.account.requests.asked.listen(requests.append)
 
     with pytest.raises(NoRoom):
-        await member.admission._answer(None, Offer(cid=FILE.cid, may_collect=may_collect))
+        await member.offers._answer(None, Offer(cid=FILE.cid, may_collect=may_collect))
 
     assert may_collect == bool(requests)
 
@@ -206,7 +207,7 @@ async def test_upload_that_exceeds_the_whole_limit_asks_for_no_collection(
     member.account.note_size(5000, 5000)
 
     with pytest.raises(NoRoom):
-        await member.admission._answer(None, Offer(size_bytes=size_bytes))
+        await member.offers._answer(None, Offer(size_bytes=size_bytes))
 
     assert [1] * asks == requests
 
@@ -298,7 +299,7 @@ async def test_offer_is_compared_with_a_new_size_while_room_is_tight(autojump_cl
 async def test_offer_without_a_cid_is_accepted_unless_the_member_is_full(autojump_clock) -> None:
     member = Member(7000)
 
-    assert await member.admission._answer(None, Offer(size_bytes=10**6))
+    assert await member.offers._answer(None, Offer(size_bytes=10**6))
     assert 0 == reserved_bytes(member.account.reservations)
 
 
@@ -335,20 +336,20 @@ async def test_small_upload_does_not_keep_a_large_one_from_asking_for_a_collecti
     member, requests = Member(5 * 10**9), []
     member.account.requests.asked.listen(requests.append)
     member.ipfs.repo_stat, member.ipfs.pinned_among = AsyncMock(), AsyncMock(return_value={})
-    member.admission._lacking_bytes = AsyncMock(return_value=20 * 10**9)
+    member.offers._lacking_bytes = AsyncMock(return_value=20 * 10**9)
     member.account.note_size(95 * 10**9, 10**12)
     await member.offer()
 
     with pytest.raises(NoRoom):
-        await member.admission._answer(None, Offer(cid=A.cid, size_bytes=20 * 10**9))
+        await member.offers._answer(None, Offer(cid=A.cid, size_bytes=20 * 10**9))
 
     assert [15 * 10**9] == requests
 
 
 async def test_offer_whose_count_takes_too_long_leaves_room_for_pins(autojump_clock) -> None:
     member = Member(10**11, FILE)
-    member.admission._lacking_bytes = lambda _: trio.Event().wait()
+    member.offers._lacking_bytes = lambda _: trio.Event().wait()
 
-    assert await member.admission._answer(None, Offer(cid=A.cid, size_bytes=MAX_BYTES))
+    assert await member.offers._answer(None, Offer(cid=A.cid, size_bytes=MAX_BYTES))
 
     assert await member.fetches()

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 
 from node.account.garbage import GarbageHint
-from node.space.ipfs_space import IPFSSpace
 from tests.support.kubo.stocked import stocked_kubo
 from tests.support.node.accounts import account_of
 from tests.support.node.fakes import space_of
@@ -15,13 +14,13 @@ STEPS = ("raise StorageMax", "free disk space", "ipfs gc")
 
 
 @pytest.fixture
-async def member(monkeypatch):
+async def member():
     """Yield a function that measures a member with a limit of 100 MB. Its arguments are in MB."""
     async with stocked_kubo() as (kubo, ipfs):
 
         async def measure(used, pinned, above_floor, waiting):
             totals = SimpleNamespace(pinned_bytes=pinned * MB, unsized_pins=0, largest_bytes=0)
-            monkeypatch.setattr(IPFSSpace, "totals", totals)
+            ipfs.copy_totals = totals
             kubo.overhead_bytes, kubo.limit_bytes = int(used * MB), 100 * MB
             account_of(ipfs).is_enforced = True
             account_of(ipfs).note_disk((64 + above_floor) * MB, 64 * MB)

@@ -631,10 +631,9 @@ def test_advice_names_the_step_that_helps(
     collects: bool,
     step: str,
 ) -> None:
-    account = SpaceAccount(is_enforced=False)
+    totals = None if pinned_bytes is None else SizeTotals(pinned_bytes, 1, unsized_pins, 0)
+    account = SpaceAccount(is_enforced=False, totals=lambda: totals)
     account.size_bytes, account.is_disk_full = 100, is_disk_full
-    if pinned_bytes is not None:
-        account.garbage.totals = SizeTotals(pinned_bytes, 1, unsized_pins, 0)
 
     text = advice(account, collects=collects)
 

@@ -132,7 +132,7 @@ async def test_start_at_the_floor_takes_a_few_bytes_beside_the_only_pin(autojump
     async with collecting(watermark=None, is_managed=True) as cluster:
         own = cluster.own
         await store(own, 1000, is_pinned=True)
-        own.space.totals = SizeTotals(1000, 1, 0, largest_bytes=own.kubo.size_bytes)
+        own.ipfs.copy_totals = SizeTotals(1000, 1, 0, largest_bytes=own.kubo.size_bytes)
         own.account.note_disk(0, 10_000)
 
         assert await goes(own, await store(own, 5), QUIET_S + SOON_S)
@@ -143,7 +143,7 @@ async def test_removed_pin_of_unknown_size_may_meet_any_need_beside_the_largest_
 ) -> None:
     async with full() as (_, own, cid):
         own.sizes.clear()
-        own.space.totals = SizeTotals(5000, 9, 0, largest_bytes=600)
+        own.ipfs.copy_totals = SizeTotals(5000, 9, 0, largest_bytes=600)
         await unpin(own, cid)
 
         assert [False, True] == [own.account.requests.ask(n) for n in (401, 400)]
@@ -214,7 +214,7 @@ async def test_start_delays_a_needed_collection_after_a_possible_move_or_go_uplo
     autojump_clock, is_new, go, waits
 ) -> None:
     async with collecting(watermark=None, is_managed=True, go=go) as cluster:
-        cluster.own.space.totals = SizeTotals(0, 0, 0, 0)  # The record is new, or was lost.
+        cluster.own.ipfs.copy_totals = SizeTotals(0, 0, 0, 0)  # The record is new, or was lost.
         if is_new:
             await start_empty(cluster.own)
         cid = await store(cluster.own, 100)
