@@ -1,13 +1,29 @@
 """Sends the blocks of one upload or push to its holders.
 
-Blocks travel over the cluster's connections (``IPFSConnector.BlockStream``), so the IPFS daemons need
-not reach each other. Only content with many large blocks is left to a connected daemon, which fetches it
-faster. Bitswap is slower for small blocks.
-Unless the content is tiny, a holder first tells which blocks it lacks, and gets only those. It does not
-hash the others. If it loses one before its pin, ``confirmation`` has all blocks sent again.
-A holder with a store of its own may take no blocks, and fetches the content after the commit.
-Large content is offered first. A managed Kubo refuses what does not fit, and gets pushed what barely fits.
-The refusal of a holder with a damaged copy does not count, because a full member still heals.
+The size of the content decides its way (``node.blocks.upload_content`` has the limits):
+
+============  ============================  =======  ==================================================
+Content       Size                          Offered  How a holder gets the blocks
+============  ============================  =======  ==================================================
+tiny          up to 16 blocks and 512 KiB   no       This peer pushes all of them, in a call that other
+                                                     uploads share. The holder may pin them early.
+small         below 1024 blocks and 2 MiB   no       The holder tells which it lacks, and this peer
+                                                     pushes those from memory.
+large, with   any other                     yes      As for small content, but this peer reads them
+small blocks                                         from Kubo, once for all holders.
+large, with   its first 64 blocks have      yes      The holder's Kubo fetches them from this peer's
+large blocks  2 MiB or more                          Kubo, after the commit.
+============  ============================  =======  ==================================================
+
+A push travels over the cluster's connections (``IPFSConnector.BlockStream``), so the Kubos need not reach
+each other. Bitswap is faster only for large blocks. Those are pushed, too, if the two Kubos are not
+connected, if no pin follows, or if the holder has so little room that other content might take it first.
+
+A managed Kubo refuses an offer that does not fit. The refusal of a holder with a damaged copy does not
+count, because a full member still heals.
+
+A holder does not hash the blocks that it has already. If it loses one before its pin, ``confirmation`` has
+all blocks sent again. A holder with a store of its own may take no blocks, and fetches them after the commit.
 """
 
 import math
