@@ -5,11 +5,9 @@ import secrets
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
+from collections.abc import Iterable, Iterator
 
 from tests.simulation.core.cover import find_cover
-from tests.simulation.core.diagram import Diagram
 from tests.simulation.core.many import Task, cores, fresh_tasks, run_many
 from tests.simulation.core.marks import ENOUGH_SEEDS, missed
 from tests.simulation.core.seeds import STEPS, Outcome, Total, replay_command, run_seed
@@ -33,7 +31,6 @@ def _arguments() -> argparse.Namespace:
     )
     parser.add_argument("--steps", type=int, default=STEPS, help=f"events a seed ({STEPS})")
     parser.add_argument("--trace", action="store_true", help="tell every event")
-    parser.add_argument("--svg", metavar="FILE", help="draw the end of its story (with --seed)")
     parser.add_argument("--marks", action="store_true", help="tell how often rare things happened")
     return parser.parse_args()
 
@@ -59,19 +56,6 @@ def _tell_violation(outcome: Outcome, steps: int) -> None:
     _say(f"  replay: {replay_command(outcome.seed, steps)}")
 
 
-def _story(diagram: Diagram | None, *, is_told: bool) -> Callable[[str], None] | None:
-    """Return the function that receives each event as a line of text, or None."""
-    if diagram is None:
-        return _say if is_told else None
-
-    def tell(line: str) -> None:
-        if is_told:
-            _say(line)
-        diagram.tell(line)
-
-    return tell
-
-
 def _tasks(arguments: argparse.Namespace) -> Iterable[Task]:
     if arguments.hours is None:
         return (Task(seed, arguments.steps) for seed in _seeds(arguments.seeds))
@@ -80,31 +64,25 @@ def _tasks(arguments: argparse.Namespace) -> Iterable[Task]:
     return fresh_tasks(base, time.monotonic() + arguments.hours * 3600.0)
 
 
-def _run(arguments: argparse.Namespace, diagram: Diagram | None) -> Iterator[tuple[Task, Outcome]]:
+def _run(arguments: argparse.Namespace) -> Iterator[tuple[Task, Outcome]]:
     if arguments.seed is None:
         yield from run_many(_tasks(arguments), arguments.jobs)
         return
     task = Task(arguments.seed, arguments.steps)
-    story = _story(diagram, is_told=arguments.trace)
-    yield task, run_seed(task.seed, task.steps, story=story)
+    yield task, run_seed(task.seed, task.steps, story=_say if arguments.trace else None)
 
 
 def main() -> int:
     """Return 1 if a check failed or a long run missed a mark, else 0."""
     arguments = _arguments()
-    is_drawn = arguments.svg and arguments.seed is not None
-    diagram = Diagram(f"seed {arguments.seed}") if is_drawn else None
     total = Total()
     reached: dict[int, Counter[str]] = {}
-    for task, outcome in _run(arguments, diagram):
+    for task, outcome in _run(arguments):
         total.add(outcome)
         if arguments.cover:
             reached[task.seed] = outcome.marks
         if outcome.violation is not None:
             _tell_violation(outcome, task.steps)
-    if diagram is not None:
-        Path(arguments.svg).write_text(diagram.svg())
-        _say(f"the end of its story is drawn in {arguments.svg}")
     if arguments.marks:
         for mark, count in sorted(total.marks.items()):
             _say(f"{count:10} {mark}")

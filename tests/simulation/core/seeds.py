@@ -64,9 +64,9 @@ class Total:
 
 
 def replay_command(seed: int, steps: int = STEPS) -> str:
-    """Return the command that repeats ``seed`` and draws the end of the run."""
+    """Return the command that repeats ``seed`` and prints each event."""
     length = "" if steps == STEPS else f" --steps {steps}"
-    return f"python -m tests.simulation.core --seed {seed}{length} --svg seed-{seed}.svg"
+    return f"python -m tests.simulation.core --seed {seed}{length} --trace"
 
 
 def run_seed(
