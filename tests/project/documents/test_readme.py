@@ -5,8 +5,10 @@
 
 from typing import Final
 
+import pytest
+
 from benchmarks.headlines import OTHER_ROWS, headlines
-from benchmarks.pages import MANUAL_PAGE
+from benchmarks.pages import MANUAL_PAGE, MANUAL_ROWS
 from benchmarks.report import section_rows
 from tests.support.paths import PROJECT
 
@@ -25,6 +27,13 @@ def test_manual_has_each_row_that_the_readme_selects() -> None:
 
     for part, title in OTHER_ROWS.values():
         assert title in section_rows(manual, part)
+
+
+@pytest.mark.parametrize("part", MANUAL_ROWS)
+def test_comparison_in_the_manual_begins_with_the_columns_that_the_readme_copies(part) -> None:
+    header = section_rows((PROJECT / MANUAL_PAGE).read_text(), part)["Measurement"]
+
+    assert len(header) == 1 or header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
 
 
 def test_readme_shows_consensus_before_the_set_up_of_the_daemon() -> None:

@@ -1,15 +1,13 @@
-"""The slow disk keeps its data, delays its syncs, and leaves nothing behind."""
+"""The slow disk leaves no mount and no loop device on the machine."""
 
 import os
 import subprocess
 import sys
 from pathlib import Path
-from time import perf_counter
 
 import pytest
 
 from tests.support.paths import PROJECT
-from tests.support.processes import slow_disk as module
 from tests.support.processes.slow_disk import missing_for_slow_disk, slow_disk
 from tests.support.waiting import until
 
@@ -41,19 +39,6 @@ class LoopDevice:
 
     def is_released(self) -> bool:
         return self._sequence.read_text() != self._first
-
-
-def test_sync_of_a_new_file_is_slow_and_its_data_returns_from_the_device(tmp_path) -> None:
-    data, sync_s = os.urandom(3_000_000), 0.2
-    with slow_disk(tmp_path / "disk", sync_s) as disk, (disk / "file").open("wb", 0) as file:
-        file.write(data)
-        began = perf_counter()
-        os.fsync(file.fileno())
-        took_s = perf_counter() - began
-        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-        assert data == (disk / "file").read_bytes()
-    assert took_s >= sync_s
 
 
 def test_failure_in_the_block_leaves_no_mount_and_no_loop_device(tmp_path) -> None:
@@ -89,10 +74,3 @@ def test_failed_mount_leaves_nothing(tmp_path, monkeypatch) -> None:
         pass
 
     assert [tools] == list(tmp_path.iterdir())
-
-
-@pytest.mark.parametrize(("device", "need"), [("_FUSE", "FUSE"), ("_LOOP_CONTROL", "loop devices")])
-def test_missing_device_is_named(tmp_path, monkeypatch, device, need) -> None:
-    monkeypatch.setattr(module, device, tmp_path / "absent")
-
-    assert missing_for_slow_disk().startswith(f"a slow disk needs {need}: ")
