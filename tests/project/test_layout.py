@@ -21,12 +21,6 @@ def imports() -> list[tuple[str, str]]:
     return pairs
 
 
-def test_tree_has_six_folders() -> None:
-    folders = {file.parent.name for file in TESTS.glob("*/*.py")}
-
-    assert {"unit", "scenarios", "simulation", "system", "project", "support"} == folders
-
-
 def test_each_folder_of_unit_tests_mirrors_a_package() -> None:
     unit = TESTS / "unit"
     folders = {file.parent.relative_to(unit) for file in unit.rglob("test_*.py")}

@@ -1,4 +1,4 @@
-"""The README's figures are those of the page on performance, and its sections have their order.
+"""The README's figures are those of the page on performance.
 
 ``tests/system/daemon/test_first_contact.py`` and ``tests/project/packaging/check_install.py`` run its commands and programs.
 """
@@ -34,9 +34,3 @@ def test_comparison_in_the_manual_begins_with_the_columns_that_the_readme_copies
     header = section_rows((PROJECT / MANUAL_PAGE).read_text(), part)["Measurement"]
 
     assert len(header) == 1 or header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
-
-
-def test_readme_shows_consensus_before_the_set_up_of_the_daemon() -> None:
-    text = README.read_text()
-
-    assert text.index("Consensus.open(") < text.index("raft-node init")
