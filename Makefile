@@ -1,5 +1,6 @@
 # The commands of this project, the same for people and for CI. `make run` and `make test` set
 # everything up by themselves: a virtual environment in .venv, filled from requirements/*.lock.
+# `make help` prints each `##@` heading, and the `##` text of each target. A target without that text is internal.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
@@ -8,15 +9,28 @@ STAND_INS := requirements/stand-ins.txt
 # Many containers set this. The tests start hundreds of processes, and each would compile the project again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run test test-half-1 test-half-2 test-all test-alone test-simulated test-rest test-long test-versions docs reference check lint format types imports simulate simulate-server simulate-founders simulate-content mutants model crash-images go-peers interop interop-cluster other-libp2p chaos chaos-content fuzz bench bench-embedding install-check deploy-check picture lock clean always
+.PHONY: run help clean test test-all interop-cluster test-long test-versions check lint types imports format \
+  simulate simulate-server simulate-founders simulate-content mutants model crash-images fuzz \
+  go-peers interop other-libp2p chaos chaos-content install-check deploy-check docs reference picture lock \
+  bench bench-embedding test-half-1 test-half-2 test-alone test-simulated test-rest always
 
-run: $(VENV)/.run
+##@ Start
+
+run: $(VENV)/.run ## Run the demo. This is the default target.
 	@$(BIN)/python examples/demo $(ARGS)
 
-# The quick tests that need only Python. The markers are explained in pyproject.toml.
+help: ## List the targets. Most of them pass ARGS="..." to their program.
+	@awk -F ':.*## ' '/^##@ / {print gap substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## / {printf "  %-18s %s\n", $$1, $$2}' Makefile
+
+clean: ## Delete .venv, the tools' caches, dist and build.
+	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis dist build
+
+##@ Test
+
+# The markers are explained in pyproject.toml.
 NOT_QUICK := slow or go or root or tlc or ipfs_cluster
 QUICK_TESTS := $(BIN)/python -m pytest -q -m "not ($(NOT_QUICK) or long)"
-test: $(VENV)/.test
+test: $(VENV)/.test ## Run the quick unit tests. Needs only Python.
 ifdef ARGS
 	@$(QUICK_TESTS) -o testpaths=tests/unit $(ARGS)
 else
@@ -33,12 +47,10 @@ test-half-1: $(VENV)/.test
 test-half-2: $(VENV)/.test
 	@$(QUICK_TESTS) tests/unit $(addprefix --ignore=,$(FIRST_HALF))
 
-# All other tests but those of interop-cluster and test-long: slow ones, Go peers, real daemons, faults, crash images,
-# the model checker.
 SLOW_TESTS := $(BIN)/python -m pytest -m "($(NOT_QUICK)) and not (ipfs_cluster or alone or long)"
 # Many tests wait for timers, so two cores need three workers. With four, daemons on a slow machine miss their deadlines.
 WORKERS := -n 3 --dist worksteal
-test-all: $(VENV)/.dev
+test-all: $(VENV)/.dev ## Run the slow tests: documents, simulations, Go peers, daemons, faults. Needs root, go and more.
 ifdef ARGS
 	@$(SLOW_TESTS) $(WORKERS) $(ARGS)
 else
@@ -59,144 +71,125 @@ test-simulated: $(VENV)/.dev
 test-rest: $(VENV)/.dev
 	@$(SLOW_TESTS) $(WORKERS) $(addprefix --ignore=,$(SIMULATED))
 
-# Further seeds and further combinations of the tests above and of interop-cluster. It runs every night.
-test-long: $(VENV)/.dev
+interop-cluster: $(VENV)/.dev ## Run IPFS Cluster's daemons and ours, each with a Kubo. Needs root and go.
+	@$(BIN)/python -m tests.system.interop_cluster -n 3 --dist loadfile -m "not (alone or long)" $(ARGS)
+
+test-long: $(VENV)/.dev ## Run the further seeds and combinations of the three targets above.
 	@$(BIN)/python -m pytest -n 2 --dist loadfile -m "long and not alone" $(ARGS)
 	@$(if $(ARGS),:,$(BIN)/python -m pytest -m "long and alone" $(ALONE))
 
-# The quick tests on Python 3.14 and 3.15, the unit tests at the lower bounds of pyproject.toml, and the contract
-# with Kubo on the managed build and on old and new releases. Downloads them, and needs go.
 # ARGS=--help lists the runs.
-test-versions: $(VENV)/.dev
+test-versions: $(VENV)/.dev ## Test other Pythons and Kubos, and the lowest dependencies. Downloads them, and needs go.
 	@$(BIN)/python -m tests.project.versions $(ARGS)
 
-# The documentation with the API reference.
-docs: $(VENV)/.dev
-	@$(BIN)/sphinx-build --quiet --fail-on-warning -c docs . build/html
-	@echo "Open build/html/docs/index.html"
+##@ Check the code
 
-# The pages of docs/reference, from the settings, the commands and the OpenAPI files.
-reference: $(VENV)/.dev
-	@$(BIN)/python -m docgen
+check: lint types imports ## Run lint, types and imports.
 
-check: lint types imports
-
-lint: $(VENV)/.dev
+lint: $(VENV)/.dev ## Check the format and ruff's rules.
 	@$(BIN)/ruff format --check .
 	@$(BIN)/ruff check .
 
-format: $(VENV)/.dev
-	@$(BIN)/ruff format .
-	@$(BIN)/ruff check --fix .
-
-types: $(VENV)/.dev
+types: $(VENV)/.dev ## Check the types with mypy.
 	@$(BIN)/mypy
 
-imports: $(VENV)/.dev
+imports: $(VENV)/.dev ## Check the import contracts and the declared dependencies.
 	@$(BIN)/lint-imports
 	@$(BIN)/deptry .
 
-# Many seeded worlds, on all cores; SEEDS=n, a range: SEEDS=1000-1999, or fresh ones for HOURS=n.
-# Replay one: python -m tests.simulation.core --seed N.
+format: $(VENV)/.dev ## Format the code, and fix what ruff can fix.
+	@$(BIN)/ruff format .
+	@$(BIN)/ruff check --fix .
+
+##@ Simulate (SEEDS=200 or SEEDS=1000-1999 chooses the seeds of the first four)
+
+# The README.md of each simulation says how to replay one seed.
 SEEDS ?= 200
-simulate: $(VENV)/.dev
+simulate: $(VENV)/.dev ## Simulate the Raft core on all cores. HOURS=n takes fresh seeds for n hours.
 	@$(BIN)/python -m tests.simulation.core $(if $(HOURS),--hours $(HOURS),--seeds $(SEEDS)) $(ARGS)
 
-# Whole servers through the public API, with lost folders; SEEDS as above.
-# Replay one: python -m tests.simulation.server --seed N.
-simulate-server: $(VENV)/.dev
+simulate-server: $(VENV)/.dev ## Simulate whole servers through the public API, with lost folders.
 	@$(BIN)/python -m tests.simulation.server --seeds $(SEEDS) $(ARGS)
 
-# Peers that have only a list of founders, with lost keys; SEEDS as above.
-# Replay one: python -m tests.simulation.founders --seed N.
-simulate-founders: $(VENV)/.dev
+simulate-founders: $(VENV)/.dev ## Simulate peers that have only a list of founders, with lost keys.
 	@$(BIN)/python -m tests.simulation.founders --seeds $(SEEDS) $(ARGS)
 
-# Members with a model of Kubo; SEEDS as above. ARGS=--faults runs the seeded faults instead.
-# Replay one: python -m tests.simulation.content --seed N.
-simulate-content: $(VENV)/.dev
+simulate-content: $(VENV)/.dev ## Simulate members with a model of Kubo. ARGS=--faults runs the seeded faults.
 	@$(BIN)/python -m tests.simulation.content --seeds $(SEEDS) $(ARGS)
 
-# Raft in TLA+, within bounds and then at random; FULL=1: larger ones. Needs java and mvn.
-model: $(VENV)/.dev
-	@$(BIN)/python -m tests.simulation.model
-
-# The numbered list of seeded faults: each must be caught by a checker it names. FULL=1 lets dice search
-# 20 000 seeds for those that a scenario or a transcript shows (hours).
-mutants: $(VENV)/.dev
+# FULL=1 searches 20 000 seeds for the faults that a scenario or a transcript shows. That takes hours.
+mutants: $(VENV)/.dev ## Check that each seeded fault of Raft is caught by a checker that it names.
 	@$(BIN)/python -m tests.simulation.core.mutants $(if $(FULL),--seeds 20000) $(ARGS)
 
-# The data folder crashed at every moment of random workloads, in every way a disk may leave it.
+model: $(VENV)/.dev ## Check Raft in TLA+. FULL=1 takes larger bounds. Needs java and mvn.
+	@$(BIN)/python -m tests.simulation.model
+
 IMAGES ?= 100000
-crash-images: $(VENV)/.dev
+crash-images: $(VENV)/.dev ## Crash the data folder at every moment of random workloads, for IMAGES=n images.
 	@$(BIN)/python -m tests.unit.raft_over_libp2p.storage --images $(IMAGES) $(ARGS)
 
-# The Go programs of the tests. A test that finds its program missing builds it, too. Needs go.
-go-peers:
-	@$(PYTHON) -m tests.support.processes.go_build
-
-# Clusters of Go and Python peers; the last line counts the cases. FULL=1: all of the matrix. Needs go.
-interop: $(VENV)/.dev
-	@$(BIN)/python -m tests.system.interop $(if $(FULL),--full) -n 2 --dist worksteal $(ARGS)
-
-# Clusters of IPFS Cluster's daemons and ours, each with an IPFS daemon; the last line counts the cases.
-# Needs root and go.
-interop-cluster: $(VENV)/.dev
-	@$(BIN)/python -m tests.system.interop_cluster -n 3 --dist loadfile -m "not (alone or long)" $(ARGS)
-
-# Our host against go-libp2p and js-libp2p. It runs every night. Needs go and Node.js, and downloads npm packages.
-other-libp2p: $(VENV)/.dev
-	@$(BIN)/python -m pytest tests/system/other_libp2p/check_peers.py $(ARGS)
-
-# Clusters of real peers under faults, judged by porcupine. Needs root, network namespaces and go.
-MINUTES ?= 10
-chaos: $(VENV)/.dev
-	@$(BIN)/python -m tests.system.chaos --minutes $(MINUTES) $(ARGS)
-
-# Five real peers with Kubo under uploads, moves, kills, lost machines and damaged blocks. Needs root and go.
-# ARGS=--managed runs managed members on small disks.
-chaos-content: $(VENV)/.dev
-	@$(BIN)/python -m tests.system.content_chaos --minutes $(MINUTES) $(ARGS)
-
-# Every decoder, guided by coverage; needs atheris (the command says how). TARGET=name, SECONDS=n each.
 TARGET ?= all
 SECONDS ?= 60
-fuzz: $(VENV)/.dev
+fuzz: $(VENV)/.dev ## Fuzz each decoder, or TARGET=name, for SECONDS=n. Needs atheris, and says how to get it.
 	@$(BIN)/python -m tests.simulation.fuzz $(TARGET) --seconds $(SECONDS)
 	@[ "$(TARGET)" != all ] || $(BIN)/python -m tests.simulation.fuzz.against_go --seconds $(SECONDS)
 
-# Ours, Go and PySyncObj side by side; updates the pages with figures. QUICK=1: small sizes, and no update.
-# Needs go, and root for the parts with a router. ARGS=--help lists the parts.
-bench: $(VENV)/.bench
-	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
+##@ Test with real processes
 
-# A key-value store from trio, asyncio and threads, against PySyncObj. Needs only Python.
-bench-embedding: $(VENV)/.bench
-	@$(BIN)/python -m benchmarks.embedding $(if $(QUICK),--quick) $(ARGS)
+go-peers: ## Build the Go programs of the tests. A test also builds a missing one. Needs go.
+	@$(PYTHON) -m tests.support.processes.go_build
 
-# The commands of docs/install.md, from a clone, a wheel and a git URL, and `make run`.
-# Downloads Pythons, Kubo and the dependencies. FULL=1: each command on each Python.
-install-check: $(VENV)/.dev
+interop: $(VENV)/.dev ## Run clusters of Go and Python peers. FULL=1 takes the whole matrix. Needs go.
+	@$(BIN)/python -m tests.system.interop $(if $(FULL),--full) -n 2 --dist worksteal $(ARGS)
+
+other-libp2p: $(VENV)/.dev ## Test our host against go-libp2p and js-libp2p. Needs go and Node.js, and uses npm.
+	@$(BIN)/python -m pytest tests/system/other_libp2p/check_peers.py $(ARGS)
+
+MINUTES ?= 10
+chaos: $(VENV)/.dev ## Check that peers under faults stay linearisable, for MINUTES=n. Needs root and go.
+	@$(BIN)/python -m tests.system.chaos --minutes $(MINUTES) $(ARGS)
+
+# ARGS=--managed runs managed members on small disks.
+chaos-content: $(VENV)/.dev ## Check that peers with Kubo keep content under faults, for MINUTES=n. Needs root and go.
+	@$(BIN)/python -m tests.system.content_chaos --minutes $(MINUTES) $(ARGS)
+
+# FULL=1 runs each command on each Python.
+install-check: $(VENV)/.dev ## Run the commands of docs/install.md. Downloads Pythons, Kubo and the dependencies.
 	@$(BIN)/python -m pytest -n 2 --dist worksteal $(if $(FULL),,-m "not long") tests/project/packaging/check_install.py $(ARGS)
 
-# The files of packaging/ under real systemd, Compose and Kubernetes; the last line counts the cases. Needs root.
-deploy-check: $(VENV)/.dev
+deploy-check: $(VENV)/.dev ## Run the files of packaging/ under systemd, Compose and Kubernetes. Needs root.
 	@$(BIN)/python -m tests.system.deploy $(ARGS)
 
-# The README's picture, from a cluster that runs for five minutes. Needs chromium.
-picture: $(VENV)/.dev
+##@ Generate files
+
+docs: $(VENV)/.dev ## Build the documentation with the API reference, in build/html.
+	@$(BIN)/sphinx-build --quiet --fail-on-warning -c docs . build/html
+	@echo "Open build/html/docs/index.html"
+
+reference: $(VENV)/.dev ## Write the pages of docs/reference from the settings, the commands and the OpenAPI files.
+	@$(BIN)/python -m docgen
+
+picture: $(VENV)/.dev ## Take the README's picture of a running cluster. Needs chromium.
 	@PYTHONPATH=examples/demo $(BIN)/python -m tests.system.browser.picture docs/images/status-page.png
 
-# The lock files: every package with its version and hashes. Needs uv (https://docs.astral.sh/uv).
-# A package is left out where it has a stand-in. ARGS=--upgrade takes the newest releases up to `exclude-newer`.
+# A package is left out where it has a stand-in. The newest releases are those up to `exclude-newer`.
 LOCK := grep -v '^\./' $(STAND_INS) | uv pip compile --quiet --universal --generate-hashes --overrides - \
   --no-emit-find-links --no-emit-index-url --no-annotate --custom-compile-command 'make lock' --python-version 3.14 \
   --no-emit-package coincurve --no-emit-package miniupnpc $(ARGS)
-lock:
+lock: ## Write requirements/*.lock. ARGS=--upgrade takes the newest releases. Needs uv.
 	$(LOCK) --group build pyproject.toml -o requirements/run.lock
 	$(LOCK) --group dev pyproject.toml -o requirements/dev.lock
 	$(LOCK) --group test --constraint requirements/dev.lock pyproject.toml -o requirements/test.lock
 	$(LOCK) --group bench --constraint requirements/dev.lock -o requirements/bench.lock
+
+##@ Measure (QUICK=1 takes small sizes, and changes no page)
+
+# The parts with a router need root. ARGS=--help lists the parts.
+bench: $(VENV)/.bench ## Compare us with Go and PySyncObj, and update the figures. Needs go, and partly root.
+	@$(BIN)/python -m benchmarks $(if $(QUICK),--quick) $(ARGS)
+
+bench-embedding: $(VENV)/.bench ## Compare a key-value store on trio, asyncio and threads with PySyncObj.
+	@$(BIN)/python -m benchmarks.embedding $(if $(QUICK),--quick) $(ARGS)
 
 # A failed set-up, an upgrade of the system's Python or a move of the clone leaves an environment that does not
 # import this folder's code. Everything is then installed again.
@@ -238,6 +231,3 @@ $(VENV)/.bench: requirements/bench.lock $(VENV)/.dev
 	@echo "Adding matplotlib to .venv: downloading the packages named in requirements/bench.lock ..."
 	@$(PIP) --no-deps --require-hashes -r requirements/bench.lock
 	@touch $@
-
-clean:
-	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .hypothesis dist build

@@ -1,6 +1,7 @@
-"""If make cannot build its environment, it names the cure, and the next try starts afresh."""
+"""Make lists its targets. If it cannot build its environment, it names the cure, and the next try starts afresh."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -15,6 +16,7 @@ pytestmark = pytest.mark.timeout(180)
 
 PYTHON = Path(sys.executable).resolve()
 REACHED_THE_DOWNLOAD = "No matching distribution found"
+INTERNAL = {"test-half-1", "test-half-2", "test-alone", "test-simulated", "test-rest", "always"}
 
 
 @pytest.fixture
@@ -43,6 +45,16 @@ def failed_make(clone, python=PYTHON, **variables):
     )
     assert 0 != ran.returncode
     return ran.stderr
+
+
+def test_help_describes_each_target_for_users_and_sets_nothing_up(clone):
+    makefile = (clone / "Makefile").read_text().replace("\\\n", "")
+    targets = " ".join(re.findall(r"(?m)^\.PHONY:(.*)", makefile)).split()
+
+    shown = subprocess.check_output(["make", "help"], cwd=clone, text=True)
+
+    assert sorted(set(targets) - INTERNAL) == sorted(re.findall(r"(?m)^  (\S+) +\S", shown))
+    assert not (clone / ".venv").exists()
 
 
 def test_missing_python_is_named(clone):
