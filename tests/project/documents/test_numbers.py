@@ -2,7 +2,6 @@
 
 import math
 import re
-import sys
 from pathlib import Path
 
 import pytest
@@ -42,12 +41,20 @@ from node.unixfs import export, files, memory, recent, tar
 from node.work import task
 from raft_over_libp2p import limits as raft_limits
 from raft_over_libp2p.host import limits as host_limits
-from tests.project.documents.numbers import Number, each_number
-from tests.support.paths import PROJECT
+from tests.project.documents.numbers import (
+    each_place,
+    missing,
+    number,
+    release,
+    seconds,
+    size,
+    text_at,
+)
 
 _SETTINGS = {setting.key: setting for component in COMPONENTS for setting in component.settings}
-_SYSTEM = "Linux" if sys.platform == "linux" else "macOS"
 _HELIA_REQUESTS = 1024
+_DOWNLOAD_BYTES = read_places.SMALL_BYTES + read_places._CONNECTION_BYTES
+_SNAPSHOTS = _SETTINGS["raft_max_snapshots"].default
 
 
 def _default_s(key: str) -> float:
@@ -58,10 +65,6 @@ def _default_s(key: str) -> float:
 def _default_port(api: Component) -> int:
     [[address]] = (each.default for each in api.settings if each.key == "http_listen_multiaddress")
     return int(address.rpartition("/")[2])
-
-
-def _release(major: int, minor: int) -> float:
-    return float(f"{major}.{minor}")
 
 
 def _files_for_helia(shares: int) -> int:
@@ -83,265 +86,261 @@ def _remembered_removals() -> int:
     )
 
 
-STORAGE = [
-    ("if that is Kubo {} or later", _release(*program._OLDEST)),
-    ("may use {} of the disk's free space", storage_limit._SHARE_OF_ROOM),
-    ("needs Linux {} or later", _release(*block_files._FIRST_TRUSTED_LINUX)),
-    ("waits up to {} for Kubo", supervisor.FIRST_START_S),
-    ("restarts Kubo after pauses of up to {}", supervisor.PAUSES.longest_s),
-    ("or {} on a full disk", supervisor.FULL_DISK_PAUSES.longest_s),
-    ("a Kubo that has not responded for {}", supervisor.SILENCE_S),
-    ("as the whole cluster, within {}", balance.TOLERANCE),
-    ("is {} away from its share", balance_advice._ADVISED_FROM),
-    (
-        "It is {} of the disk, but between {} and {}",
-        disk_space.LOW_SHARE,
-        disk_space.floor_bytes(0, 0),
-        disk_space.floor_bytes(2**60, 0),
-    ),
-    (
-        "{} the size of the pinset's database",
-        disk_space.floor_bytes(0, 1) - disk_space.floor_bytes(0, 0),
-    ),
-    ("may pass the limit by {}", sizes.OVERDRAFT_SHARE),
-    ("got no block for {} gives its space", reservations.IDLE_S),
-    ("may use {} of the floor", space._EXEMPT_SHARE),
-    ("does not collect within {}", automatic_collection.QUIET_S),
-    ("verify their copies for up to {}", garbage_collection.VERIFY_S),
-    ("waits up to {} for these pins", garbage_collection.RESTORE_S),
-    ("waits {} for a moment", garbage_collection.GAP_S),
-    ("to the member still runs after {}", pin_gate.UPLOADS_S),
-    ("`block rm` still runs after {}", pin_gate.TURN_S),
-    ("`init` writes {}", _default_s("scrub_interval")),
-    ("*scrub* works for {} of the time", 1 / (1 + scrub.REST_FACTOR)),
-    ("If Kubo dies {} during", doubts.MAX_DEATHS),
-    ("or {} without a scrub", doubts._STOP_WITHOUT_SCRUB_S),
-    ("With more than {} pins", pinset_limits.MAX_SMALL_PINS),
-    ("are complete, or after {}", pinset_limits.MAX_SCAN_DELAY_S),
-    ("for each pin, and may have {}", raft_limits.MAX_SNAPSHOT_BYTES),
-    ("keeps {} snapshots", _SETTINGS["raft_max_snapshots"].default),
-    ("needs room for {}.", _SETTINGS["raft_max_snapshots"].default + 1),
-    (
-        "needs {} times the snapshot's size on disk, plus {}",
-        1 + pinset_limits.DATABASE_SIZE_RATIO,
-        raft_limits.RESERVED_DISK_BYTES,
-    ),
-]
-FILES = [
-    ("lay within {} of its last read", upload._TICK_NS / 10**9),
-    ("{} members have pinned it", limits.EVERYWHERE_COPIES),
-    ("does not respond for {}, or takes no block for {}", limits.STATUS_S, block_stream.BLOCK_S),
-    ("The input pauses for {}", limits.STALLED_CLIENT_S),
-    (
-        "enough for about {} downloads",
-        round(
-            read_places.MAX_KEPT_BYTES / (read_places.SMALL_BYTES + read_places._CONNECTION_BYTES),
-            -2,
-        ),
-    ),
-    ("reads of up to {} still begin", read_places.SMALL_BYTES),
-    ("a page of {} `hits`", search_query.DEFAULT_HITS),
-    ("by default up to {}", content_calls.MAX_READ_BYTES),
-]
-PINS = [
-    ("For more than {} pins, that command", undo.MAX_COMMANDS),
-    ("`init` writes {};", _default_s("repair_after")),
-    ("gets no block for {}", _default_s("pin_timeout")),
-    ("holders retry every {}", _default_s("pin_recover_interval")),
-    ("Port {} serves", _default_port(PINSVCAPI)),
-    ("a new name above {}", limits.MAX_PIN_NAME_BYTES),
-    ("a line above {} characters", list_limits.MAX_LINE_CHARS),
-    ("a pin above {} of JSON", limits.MAX_PIN_JSON_BYTES),
-]
-GUARANTEES = [
-    ("unpins such content after {}", limits.UPLOAD_IN_DOUBT_S),
-    ("agree about the time within {}", limits.CLOCK_TOLERANCE_S),
-    ("this clock is more than {} off", limits.CLOCK_TOLERANCE_S),
-    ("compare their clocks every {}", limits.CLOCK_CHECK_S),
-    ("a write waits up to {}", limits.CLOCK_WAIT_S),
-]
-MONITOR = [
-    ("http://127.0.0.1:{}", _default_port(RESTAPI)),
-    ("charts of the last {}", limits.HISTORY_S),
-    ("takes {} connections", metrics_port.MAX_CONNECTIONS),
-    ("a lack of a leader that lasts {}", condition_monitor._NO_LEADER_S),
-    ("has not responded for {}", condition_monitor._LOST_S),
-    ("After {} failures over at least {}", task.FAILING_ATTEMPTS, task.FAILING_AFTER_S),
-]
-ERRORS = [
-    ("may succeed in {}", float(errors.RETRY_SOON["Retry-After"])),
-    ("An upload paused for {}", limits.STALLED_CLIENT_S),
-    ("The body is larger than {}", limits.MAX_REQUEST_BODY_BYTES),
-]
-STATUS = [
-    ("are under {} old", tally.NEW_PIN_S),
-    ("digests of their pinsets every {}", digest_check.INTERVAL_S),
-    ("was compared in the last {}", digest_check.EXPIRY_S),
-    (
-        "lags by over {} entries",
-        pinset_limits.SHARED_CHECKPOINTS * pinset_limits.CHECKPOINT_ENTRIES,
-    ),
-    ("stops counting at {}", scrub_record.MAX_COUNTED_PINS),
-    ("report an error for {}", waiting._FAILING_S),
-    ("still has the pin after {}", waiting.LAG_S),
-    ("gives up after {} without progress", waiting._UNPIN_STALL_S),
-    ("makes {} lists at a time", surveyor.MAX_CONCURRENT_SURVEYS),
-    ("does not respond for {}, the list", limits.SURVEY_PAUSE_S),
-    ("another {} for each pin", member_trackers.SILENCE_PER_PIN_S),
-    ("Above {} pins", surveyor.ALWAYS_FRESH_PINS),
-    ("can then be {} old", pinning_service_status.MAX_KEPT_S),
-]
-LIMITS = [
-    ("They take at most {}, which", known_files.MAX_BYTES),
-    (f"{{}} on {_SYSTEM}", endpoint.MAX_SOCKET_PATH_BYTES - len("/kubo/api.sock")),
-    ("a reserve of {}", reserve._RESERVE_BYTES),
-    ("killed if it still runs after {}", guard.STOP_S),
-    ("is not Linux {} or later", _release(*block_files._FIRST_TRUSTED_LINUX)),
-    ("up to {} small ones", block_files.MAX_SINGLE_FILES),
-    ("only {} free inodes", disk_space._SPARE_INODES),
-    ("less than {} of room", space.TIGHT_BYTES),
-    (
-        "pauses of up to {}, until there is {} more room",
-        admission._ABORT_PAUSES.longest_s,
-        admission._MORE_ROOM - 1,
-    ),
-    ("that it lacks takes over {}", shared_blocks.BATCH_COUNTS_S),
-    ("may wait {} before it collects", automatic_collection.QUIET_S),
-    ("new uploads wait up to {}", automatic_collection._PATIENCE.longest_s),
-    ("at most {} collections", upload_room._AWAITED_COLLECTIONS),
-    ("at most once in {}", automatic_collection._VERIFY_PAUSE_S),
-    ("a repository above {}", automatic_collection._MAX_VERIFIED_BYTES),
-    (
-        "{} pins, {} folders, and {} of headers",
-        importer.MAX_ROOTS,
-        importer.MAX_FOLDERS,
-        multipart.MAX_HEADERS_BYTES,
-    ),
-    ("It may have {}, so that it fits", car.MAX_BLOCK_BYTES),
-    ("a folder's block exceeds {}", limits.MAX_IPFS_ANSWER_BYTES),
-    ("at most {} blocks and {}", upload_content.TINY_BLOCKS, upload_content.TINY_BYTES),
-    ("the search takes over {}", add._SEARCH_S),
-    ("It may have {}, and a rule {}", ignore_rules.MAX_FILE_BYTES, ignore_rules.MAX_RULE_BYTES),
-    ("the first {} of the name", search.NAME_KEY_BYTES),
-    ("More than {} pins have one name", pinset_limits.MAX_SORTED_PINS),
-    ("has {} names that have not expired", pin_names.MAX_NAMES),
-    ("metadata would exceed {} of JSON", limits.MAX_PIN_JSON_BYTES),
-    ("differ only in case, or after {}", search.NAME_KEY_BYTES),
-    ("takes up to {} versions", prune.MAX_VERSIONS),
-    ("More than {} empty or unreadable versions", prune._MAX_UNCOUNTED_VERSIONS),
-    ("It names up to {} such rules", ignore_rules._MAX_WARNINGS),
-    ("more than {} in the future", prune._AHEAD_NS / 1e9),
-    ("each batch of {} removals", limits.MAX_CLIENT_LIST_PINS),
-    (
-        "has over {}, or over {} subfolders",
-        empty_content._MAX_EMPTY_BYTES,
-        empty_content._MAX_EMPTY_FOLDERS,
-    ),
-    ("starts {} reads at once", read_places.MAX_READS),
-    ("downloads have {} places", read_places.MAX_READS),
-    ("has queued for {}", read_places.MAX_WAIT_S),
-    (
-        "disconnects it after {}, or after up to {}",
-        limits.STALLED_CLIENT_S,
-        content._MAX_WRITE_S + read_places.STALLED_S,
-    ),
-    (
-        "may use {} of the API's connections, of which there are at most {}",
-        read_places.ReadPlaces(1000).max_connections / 1000,
-        limits.MAX_REST_CONNECTIONS,
-    ),
-    (
-        "A client runs {} reads at a time, and an embedded peer {}. Further ones wait up to {}",
-        connections.PLACES[connections.Queue.CONTENT],
-        local_cluster.READS_AT_ONCE,
-        limits.CLUSTER_WAIT_S,
-    ),
-    ("All reads share {}", memory.AHEAD_BYTES + memory.WALKS_BYTES),
-    ("reads keep another {}", read_places.MAX_KEPT_BYTES),
-    (
-        "{}, {} blocks, {} empty blocks, and {} levels",
-        files.MAX_READ_BYTES,
-        files.MAX_READ_BLOCKS,
-        files.MAX_EMPTY_BLOCKS,
-        files.MAX_FILE_DEPTH,
-    ),
-    ("{} folders, with paths of {}", tar.MAX_FOLDER_DEPTH, tar.MAX_PATH_BYTES),
-    ("may store {} entries", tar.MAX_MEASURED_ENTRIES),
-    ("to {} times its stored entries, plus {}", tar.ENTRIES_PER_LINK, tar.FREE_ENTRIES),
-    ("{}, unless you give a timeout", limits.CLUSTER_WAIT_S),
-    ("DAG-JSON | Blocks of {}", documents.MAX_JSON_BYTES),
-    ("{} blocks with links", export.MAX_COUNTED_BLOCKS),
-    (
-        "remembers {} links, of the last {} blocks",
-        recent.MAX_BYTES / recent.FINGERPRINT_BYTES,
-        recent.MAX_VALUES,
-    ),
-    ("in the first {} of the CAR", export._MAX_NOTED_BYTES),
-    ("is at least {}, or {} with the IPFS proxy", _files_for_helia(2), _files_for_helia(4)),
-    ("stops during {} attempts", operation._MAX_DAEMON_STOPS),
-    ("remembers up to {} removals", _remembered_removals()),
-    ("Kubo before {} shows", _release(0, daemon._FIRST_KUBO_WITH_NAMES)),
-    ("less than {} apart", 2 * limits.CLOCK_TOLERANCE_S),
-    ("more than {} behind", pinset_limits.MAX_AHEAD_MS / 1000),
-]
-
-
-@each_number(
-    {
-        "docs/guide/storage.md": STORAGE,
-        "docs/guide/files.md": FILES,
-        "docs/guide/pins.md": PINS,
-        "docs/guide/names.md": [("can have {} names", pin_names.MAX_NAMES)],
-        "docs/guide/guarantees.md": GUARANTEES,
-        "docs/guide/monitor.md": MONITOR,
-        "docs/reference/errors.md": ERRORS,
-        "docs/reference/status.md": STATUS,
-        "docs/reference/limits.md": LIMITS,
-        "docs/reference/performance.md": [
-            ("with more than {} pins in the pinset", tracker_limits.MAX_LISTED_PINS),
-            ("asks Kubo about {} pins at a time", daemon.LIST_PAGE_PINS),
-            ("More than {} of the pinset", tracker_limits.MAX_SINGLY_ASKED_SHARE),
-            ("up to {} pins for each missing one", daemon_questions._FEW_PINS),
+PAGES = {
+    "docs/guide/storage.md": {
+        "A managed Kubo": [release(*program._OLDEST)],
+        "The repository": [number(storage_limit._SHARE_OF_ROOM)],
+        "Syncs and power failures": [release(*block_files._FIRST_TRUSTED_LINUX)],
+        "When Kubo fails": [
+            seconds(
+                supervisor.FIRST_START_S,
+                supervisor.PAUSES.longest_s,
+                supervisor.FULL_DISK_PAUSES.longest_s,
+                supervisor.SILENCE_S,
+            )
         ],
-    }
-)
-def test_page_has_the_number_of_the_code(number: Number) -> None:
-    assert number.in_code == number.in_page()
+        "Add a member, and rebalance": [number(balance.TOLERANCE, balance_advice._ADVISED_FROM)],
+        "Room for a new copy": [seconds(reservations.IDLE_S)],
+        "The limit and the floor of a managed Kubo": [
+            number(disk_space.LOW_SHARE, sizes.OVERDRAFT_SHARE, space._EXEMPT_SHARE),
+            number(disk_space.floor_bytes(0, 1) - disk_space.floor_bytes(0, 0), of="times"),
+            size(disk_space.floor_bytes(0, 0), disk_space.floor_bytes(2**60, 0)),
+        ],
+        "Automatic collections": [seconds(automatic_collection.QUIET_S)],
+        "When a collection is refused": [
+            seconds(garbage_collection.VERIFY_S, garbage_collection.RESTORE_S)
+        ],
+        "Pins during a garbage collection": [
+            seconds(garbage_collection.GAP_S, pin_gate.UPLOADS_S, pin_gate.TURN_S)
+        ],
+        "The scrub": [seconds(_default_s("scrub_interval")), number(1 / (1 + scrub.REST_FACTOR))],
+        "Checks that kill the IPFS daemon": [
+            number(doubts.MAX_DEATHS, of="times"),
+            seconds(doubts._STOP_WITHOUT_SCRUB_S),
+        ],
+        "The search indexes": [
+            number(pinset_limits.MAX_SMALL_PINS),
+            seconds(pinset_limits.MAX_SCAN_DELAY_S),
+        ],
+        "Snapshots": [size(raft_limits.MAX_SNAPSHOT_BYTES), number(_SNAPSHOTS, _SNAPSHOTS + 1)],
+        "Joining with a large pinset": [
+            number(1 + pinset_limits.DATABASE_SIZE_RATIO),
+            size(raft_limits.RESERVED_DISK_BYTES),
+        ],
+    },
+    "docs/guide/files.md": {
+        "Skipping unchanged files": [2 * seconds(upload._TICK_NS / 10**9)],
+        "What success means": [
+            number(limits.EVERYWHERE_COPIES, of="members"),
+            seconds(limits.STATUS_S, block_stream.BLOCK_S),
+        ],
+        "Failures and limits": [seconds(limits.STALLED_CLIENT_S)],
+        "Limits": [
+            number(round(read_places.MAX_KEPT_BYTES / _DOWNLOAD_BYTES, -2)),
+            size(read_places.SMALL_BYTES),
+        ],
+        "In Python": [number(search_query.DEFAULT_HITS), size(content_calls.MAX_READ_BYTES)],
+    },
+    "docs/guide/pins.md": {
+        "Undoing a removal": [number(undo.MAX_COMMANDS)],
+        "Automatic repair": [seconds(_default_s("repair_after"))],
+        "Pins that fail": [seconds(_default_s("pin_timeout"), _default_s("pin_recover_interval"))],
+        "The pinning service": [2 * number(_default_port(PINSVCAPI))],
+        "What is refused": [
+            size(limits.MAX_PIN_NAME_BYTES, limits.MAX_PIN_JSON_BYTES),
+            number(list_limits.MAX_LINE_CHARS),
+        ],
+    },
+    "docs/guide/names.md": {
+        "Undo, exports and backups": [number(pin_names.MAX_NAMES)],
+    },
+    "docs/guide/guarantees.md": {
+        "A peer unpins only on evidence": [seconds(limits.UPLOAD_IN_DOUBT_S)],
+        "One wrong clock removes nothing": [
+            2 * seconds(limits.CLOCK_TOLERANCE_S),
+            seconds(limits.CLOCK_CHECK_S, limits.CLOCK_WAIT_S),
+        ],
+    },
+    "docs/guide/monitor.md": {
+        "Status and web page": [3 * number(_default_port(RESTAPI)), seconds(limits.HISTORY_S)],
+        "Metrics": [number(_default_port(RESTAPI))],
+        "The metrics port": [number(metrics_port.MAX_CONNECTIONS)],
+        "Logs": [seconds(condition_monitor._NO_LEADER_S, condition_monitor._LOST_S)],
+        "Background tasks": [number(task.FAILING_ATTEMPTS), seconds(task.FAILING_AFTER_S)],
+    },
+    "docs/reference/errors.md": {
+        "HTTP statuses": [seconds(float(errors.RETRY_SOON["Retry-After"]))],
+        "HTTP statuses | 408": [seconds(limits.STALLED_CLIENT_S)],
+        "HTTP statuses | 413": [size(limits.MAX_REQUEST_BODY_BYTES)],
+    },
+    "docs/reference/status.md": {
+        "Is my content safe?": [seconds(tally.NEW_PIN_S)],
+        "Pinsets that differ": [
+            seconds(digest_check.INTERVAL_S, digest_check.EXPIRY_S),
+            number(pinset_limits.SHARED_CHECKPOINTS * pinset_limits.CHECKPOINT_ENTRIES),
+        ],
+        "JSON": [number(scrub_record.MAX_COUNTED_PINS)],
+        "The status of a pin": [seconds(waiting._FAILING_S, waiting.LAG_S, waiting._UNPIN_STALL_S)],
+        "Lists of statuses": [
+            number(surveyor.MAX_CONCURRENT_SURVEYS, surveyor.ALWAYS_FRESH_PINS),
+            seconds(limits.SURVEY_PAUSE_S, member_trackers.SILENCE_PER_PIN_S),
+        ],
+        "Lists of the pinning service": [seconds(pinning_service_status.MAX_KEPT_S)],
+    },
+    "docs/reference/limits.md": {
+        "A managed Kubo": [
+            size(endpoint.MAX_SOCKET_PATH_BYTES - len("/kubo/api.sock"), reserve._RESERVE_BYTES),
+            seconds(guard.STOP_S),
+        ],
+        "Syncs": [
+            release(*block_files._FIRST_TRUSTED_LINUX),
+            2 * number(block_files.MAX_SINGLE_FILES),
+        ],
+        "Free space": [
+            number(disk_space._SPARE_INODES, admission._MORE_ROOM - 1),
+            size(space.TIGHT_BYTES),
+            seconds(admission._ABORT_PAUSES.longest_s, shared_blocks.BATCH_COUNTS_S),
+        ],
+        "Garbage collection": [
+            seconds(
+                automatic_collection.QUIET_S,
+                automatic_collection._PATIENCE.longest_s,
+                automatic_collection._VERIFY_PAUSE_S,
+            ),
+            number(upload_room._AWAITED_COLLECTIONS, of="collections"),
+            size(automatic_collection._MAX_VERIFIED_BYTES),
+        ],
+        "Uploads": [
+            size(
+                known_files.MAX_BYTES,
+                multipart.MAX_HEADERS_BYTES,
+                car.MAX_BLOCK_BYTES,
+                limits.MAX_IPFS_ANSWER_BYTES,
+                upload_content.TINY_BYTES,
+            ),
+            number(importer.MAX_ROOTS, importer.MAX_FOLDERS, upload_content.TINY_BLOCKS),
+        ],
+        "Uploads | search": [seconds(add._SEARCH_S)],
+        "Ignore rules": [
+            size(ignore_rules.MAX_FILE_BYTES, ignore_rules.MAX_RULE_BYTES),
+            number(ignore_rules._MAX_WARNINGS),
+        ],
+        "Searches": [size(search.NAME_KEY_BYTES), number(pinset_limits.MAX_SORTED_PINS)],
+        "Removing old versions": [
+            number(
+                prune.MAX_VERSIONS,
+                prune._MAX_UNCOUNTED_VERSIONS,
+                limits.MAX_CLIENT_LIST_PINS,
+                empty_content._MAX_EMPTY_FOLDERS,
+            ),
+            seconds(prune._AHEAD_NS / 1e9),
+            size(empty_content._MAX_EMPTY_BYTES),
+        ],
+        "Reads": [
+            2 * number(read_places.MAX_READS),
+            number(
+                read_places.ReadPlaces(1000).max_connections / 1000,
+                limits.MAX_REST_CONNECTIONS,
+                connections.PLACES[connections.Queue.CONTENT],
+                local_cluster.READS_AT_ONCE,
+                files.MAX_READ_BLOCKS,
+                files.MAX_EMPTY_BLOCKS,
+                files.MAX_FILE_DEPTH,
+                tar.MAX_FOLDER_DEPTH,
+                tar.MAX_MEASURED_ENTRIES,
+                tar.ENTRIES_PER_LINK,
+                tar.FREE_ENTRIES,
+                export.MAX_COUNTED_BLOCKS,
+            ),
+            seconds(
+                read_places.MAX_WAIT_S,
+                limits.STALLED_CLIENT_S,
+                content._MAX_WRITE_S + read_places.STALLED_S,
+            ),
+            2 * seconds(limits.CLUSTER_WAIT_S),
+            size(
+                memory.AHEAD_BYTES + memory.WALKS_BYTES,
+                read_places.MAX_KEPT_BYTES,
+                files.MAX_READ_BYTES,
+                tar.MAX_PATH_BYTES,
+                documents.MAX_JSON_BYTES,
+            ),
+        ],
+        "The trustless gateway": [
+            number(
+                recent.MAX_BYTES / recent.FINGERPRINT_BYTES,
+                recent.MAX_VALUES,
+                _files_for_helia(2),
+                _files_for_helia(4),
+            ),
+            size(export._MAX_NOTED_BYTES),
+        ],
+        "Pins": [number(operation._MAX_DAEMON_STOPS, _remembered_removals())],
+        "Several names": [
+            number(pin_names.MAX_NAMES),
+            size(limits.MAX_PIN_JSON_BYTES, search.NAME_KEY_BYTES),
+        ],
+        "Your own pins": [release(0, daemon._FIRST_KUBO_WITH_NAMES)],
+        "Wrong clocks": [seconds(2 * limits.CLOCK_TOLERANCE_S, pinset_limits.MAX_AHEAD_MS / 1000)],
+    },
+    "docs/reference/performance.md": {
+        "Kubo's memory": [
+            number(
+                tracker_limits.MAX_LISTED_PINS,
+                daemon.LIST_PAGE_PINS,
+                tracker_limits.MAX_SINGLY_ASKED_SHARE,
+                daemon_questions._FEW_PINS,
+            )
+        ],
+    },
+}
+
+
+@each_place(PAGES)
+def test_page_has_the_numbers_of_the_code(page: str, place: str, quantities) -> None:
+    assert [] == missing(quantities, text_at(page, place))
 
 
 def test_warning_about_webtransport_names_the_kubo_that_a_peer_downloads() -> None:
-    page = (PROJECT / "docs/guide/storage.md").read_text()
+    warning = text_at("docs/guide/storage.md", "WebTransport before Kubo 0.43")
 
-    assert f"{builds.BUILDS['Linux x86_64'].version}, which a peer downloads on Linux" in page
+    assert builds.BUILDS["Linux x86_64"].version in warning
 
 
 @pytest.mark.parametrize(
-    ("written", "value"),
+    ("written", "quantities"),
     [
-        ("56 KiB", 57_344),
-        ("1,000,000", 1e6),
-        ("30 000", 30_000),
-        ("20 million", 2e7),
-        ("2^28", 268_435_456),
-        ("0.2 s", 0.2),
-        ("Two\nminutes", 120),
-        ("half a minute", 30),
-        ("[three tenths](page.md)", 0.3),
-        ("80%", 0.8),
+        ("56 KiB", size(57_344)),
+        ("a 32-byte secret", size(32)),
+        ("1,000,000 or 30 000", number(30_000, 1e6)),
+        ("20 million, and 2^28", number(2e7, 268_435_456)),
+        ("0.2 s", seconds(0.2)),
+        ("Two minutes, not half a minute", seconds(120, 30)),
+        ("three tenths of 80%", number(0.3, 0.8)),
+        ("two good copies", number(2, of="copies")),
+        ("Twice", number(2, of="times")),
     ],
 )
-def test_quantity_is_read_with_its_unit(written: str, value: float, tmp_path: Path) -> None:
-    (tmp_path / "page.md").write_text(f"The limit is {written}, and no more.")
-    number = Number(tmp_path / "page.md", "limit is {}", [value])
-
-    assert {(value,)} == number.in_code == number.in_page()
+def test_quantity_is_read_with_its_unit(written: str, quantities) -> None:
+    assert [] == missing(quantities, written)
 
 
 @pytest.mark.parametrize(
-    "page", ["Wait 15 s.", "Wait 5 minutes.", "Wait 5.5 s.", "Pause 5 s.", "Wait 5 s. Wait 6 s."]
+    ("written", "quantities"),
+    [
+        ("15 s, 5 minutes, 5.5 s, 5 bytes or 5 pins", seconds(5)),
+        ("5 s, and then 6 s", seconds(5, 5)),
+        ("two members, three copies", number(2, of="copies")),
+        ("a pod", number(1)),
+    ],
 )
-def test_other_number_other_unit_and_missing_text_are_found(page: str, tmp_path: Path) -> None:
-    (tmp_path / "page.md").write_text(page)
-    number = Number(tmp_path / "page.md", "Wait {}", [5])
+def test_other_number_or_other_unit_does_not_count(written: str, quantities) -> None:
+    assert quantities == missing(quantities, written)
 
-    assert number.in_code != number.in_page()
+
+def test_place_has_only_its_own_section_or_rows(tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    page.write_text("# A\n```\n# 1\n```\n| x | [2](9.md) |\n| y | 3 |\n## B\n| x | 4 |\n")
+
+    assert ["1", "2", "3"] == re.findall(r"\d", text_at(str(page), "A"))
+    assert "| x | 2 |" == text_at(str(page), "A | x")
