@@ -9,7 +9,8 @@ A value that is listed twice must stand twice, as in ``2 * seconds(10)``.
 The order does not count, so two swapped numbers pass.
 
 A section may have the same number by chance, which would hide a wrong one. Then name what is counted, as in
-``number(2, of="copies")``, or take only the table rows and paragraphs with a term, as in ``"HTTP statuses | 408"``.
+``number(2, of="copies")``, or take only the table rows, list items and paragraphs with a term, as in
+``"HTTP statuses | 408"``.
 """
 
 import math
@@ -92,7 +93,7 @@ def text_at(page: str, place: str) -> str:
         (PROJECT / page).read_text(),
     )
     if term:
-        section = " ".join(part for part in re.split(r"\n\n|\n(?=\|)", section) if term in part)
+        section = " ".join(part for part in re.split(r"\n\n|\n(?=[|-] )", section) if term in part)
     return " ".join(re.sub(r"\[([^][]*)\]\([^)]*\)", r"\1", section).split())
 
 

@@ -215,7 +215,7 @@ PAGES = {
                 queued_cluster.UPLOADS_AT_ONCE,
             ),
         ],
-        "Failover": [number(daemons._DAEMON_SHARE, of="time")],
+        "Failover | election": [number(daemons._DAEMON_SHARE, of="time")],
         "Many pins": [
             number(limits.MAX_CLIENT_LIST_PINS),
             number(*{PLACES[Queue.BULK], queued_cluster.BATCHES_AT_ONCE}, of="batches"),
