@@ -1,4 +1,4 @@
-"""A pin on a managed Kubo counts only when its blocks are durable, also after a power failure."""
+"""The states of a copy. On a managed Kubo, it counts only when its blocks are durable."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,8 +11,10 @@ import trio
 from node.errors import IPFSError
 from node.tracker.interface import TrackerStatus
 from node.tracker.ownership.pin_record import PinRecord
+from node.tracker.ownership.verdicts import UNRECORDED, Verdict
 from node.tracker.verification import DAMAGED, NO_SOURCE, Finding
 from pinstate.pin import Pin
+from raft_over_libp2p.errors import StorageError
 from tests.support.kubo.blocks import split
 from tests.support.kubo.blockstore import BAD_SECTOR
 from tests.support.kubo.model import KuboPin
@@ -74,6 +76,67 @@ async def expect_damage(own: Holder, cid: bytes = ROOT) -> None:
         while not (await own.tracker.status(cid)).error.startswith(DAMAGED):
             assert not await is_reported_pinned(own, cid)
             await trio.sleep(0.1)
+
+
+# -- the verdict
+
+
+async def test_copy_passes_the_states_of_the_table(tmp_path: Path, autojump_clock) -> None:
+    kubo = slow_kubo()
+    async with managed_holder(tmp_path, kubo, pins=()) as own:
+        verdicts = own.tracker.verdicts
+        kubo.add_blocks(BLOCKS)
+        own.consensus.pin(PIN)
+        await until_kubo_lists(kubo)
+        assert Verdict.UNVERIFIED == verdicts.of(ROOT).verdict
+
+        await own.until(PINNED)
+        assert Verdict.COUNTS == verdicts.of(ROOT).verdict
+        assert verdicts.is_newly_pinned(ROOT)
+
+        own.consensus.pin(PIN.replace(name="renamed"))
+        assert Verdict.COUNTS == verdicts.of(ROOT).verdict
+        assert not verdicts.is_newly_pinned(ROOT)
+
+        del kubo.blocks[LEAVES[0]]
+        await own.verify(heals=False)
+        assert Verdict.DAMAGED == verdicts.of(ROOT).verdict
+
+        kubo.add_blocks(BLOCKS)
+        await own.verify()
+        assert Verdict.COUNTS == verdicts.of(ROOT).verdict
+
+        await own.tracker.tables.record.remove(ROOT)
+        assert UNRECORDED is verdicts.of(ROOT)
+        assert PINNED != (await own.tracker.status(ROOT)).status
+
+
+async def test_damage_is_reported_although_the_record_lacks_the_pin(
+    tmp_path: Path, autojump_clock
+) -> None:
+    kubo = ManagedKubo(0)
+    async with managed_holder(tmp_path, kubo) as own:
+        await own.until(PINNED)
+        del kubo.blocks[LEAVES[0]]
+        await own.verify(heals=False)
+
+        await own.tracker.tables.record.remove(ROOT)
+
+        assert (await own.tracker.status(ROOT)).error.startswith(DAMAGED)
+
+
+async def test_copy_does_not_count_while_the_record_cannot_be_read(
+    tmp_path: Path, autojump_clock
+) -> None:
+    async with managed_holder(tmp_path, ManagedKubo(0)) as own:
+        await own.until(PINNED)
+
+        with patch.object(PinRecord, "read", side_effect=StorageError("the disk has failed")):
+            infos = [await own.tracker.status(ROOT), *await own.tracker.statuses_at_once([ROOT])]
+
+    assert {(TrackerStatus.CLUSTER_ERROR, "the disk has failed")} == {
+        (info.status, info.error) for info in infos
+    }
 
 
 # -- before the sync
