@@ -98,37 +98,26 @@ class LineReader:
         return self._dialect.form == "plain"
 
     def _items(self) -> Iterator[_Item]:
-        """Yield the items of the list. A row of ``pin ls`` and the expiry below it become one item."""
-        row = None
-        for item in self._items_with_names():
-            if row and (found := listings.EXPIRY_BELOW.fullmatch(item.text)):
-                yield row._replace(expiry=found[1])
-                row = None
-                continue
-            if row:
-                yield row
-            row = item if " " in item.text and not self._is_plain else None
-            if not row:
-                yield item
-        if row:
-            yield row
+        """Yield the items of the list. A row of ``pin ls`` and the expiry below it become one item.
 
-    def _items_with_names(self) -> Iterator[_Item]:
-        """In a narrow terminal, ``pin ls`` prints a long name below its row. Join the two lines."""
+        In a narrow terminal, ``pin ls`` prints a long name below its row. That line is joined, too.
+        """
         row = None
         for item in self._separate_items():
-            if row and item.text.startswith(listings.NAME_BELOW):
+            is_name = item.text.startswith(listings.NAME_BELOW)
+            if row and is_name and listings.ROW_WITHOUT_NAME.fullmatch(row.text):
                 cid, date = row.text.split()
                 name = item.text.removeprefix(listings.NAME_BELOW)
-                yield row._replace(text=f"{cid}  {name}  {date}")
+                row = row._replace(text=f"{cid}  {name}  {date}")
+            elif row and (found := listings.EXPIRY_BELOW.fullmatch(item.text)):
+                yield row._replace(expiry=found[1])
                 row = None
-                continue
-            if row:
-                yield row
-            may_lack_name = " " in item.text and not self._is_plain
-            row = item if may_lack_name and listings.ROW_WITHOUT_NAME.fullmatch(item.text) else None
-            if not row:
-                yield item
+            else:
+                if row:
+                    yield row
+                row = item if " " in item.text and not self._is_plain else None
+                if not row:
+                    yield item
         if row:
             yield row
 
