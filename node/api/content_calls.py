@@ -15,9 +15,10 @@ from node.api.content_file import RangeFile
 from node.api.content_request import FILE, FOLDER, ContentHead, ContentPath, ContentRequest
 from node.api.content_results import Entry, listing_from_json
 from node.api.content_target import Target
-from node.api.content_threads import LoopReader, run_without_loop
+from node.api.content_threads import LoopReader
 from node.api.errors import InvalidRequest, NotDone, Unavailable, Unsupported
 from node.api.pin_query import CIDLike
+from node.api.without_loop import run_now
 
 ContentAnswer: TypeAlias = tuple[ContentHead, AsyncIterator[bytes]]
 
@@ -81,7 +82,7 @@ class ContentCalls(Calls):
             raise Unavailable(f"the daemon tells no size of {place}")
         # Only a cluster in an event loop needs another thread for a blocking call.
         has_loop = await self._run_blocking(threading.get_ident) != threading.get_ident()
-        run = LoopReader().run if has_loop else run_without_loop
+        run = LoopReader().run if has_loop else lambda read: run_now(read())
 
         async def fetch(span: range) -> bytes:
             async with self._answer(ContentRequest(place, span=span), timeout_s) as (_, chunks):

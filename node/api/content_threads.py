@@ -14,16 +14,6 @@ _LOOP_CHECK_S: Final = 0.5
 """The interval at which a waiting thread checks that the event loop still runs."""
 
 
-def run_without_loop(read: Callable[[], Awaitable[bytes]]) -> bytes:
-    """Return the result of a read that never suspends, because its cluster blocks."""
-    try:
-        next(read().__await__())
-    except StopIteration as end:
-        data: bytes = end.value
-        return data
-    raise RuntimeError("a read of a blocking cluster tried to use an event loop")
-
-
 class LoopReader:
     """Create it in a task of trio or asyncio."""
 

@@ -26,6 +26,7 @@ from node.api.upload_parts import (
     peer_folder_warnings,
 )
 from node.api.upload_stream import BlockingStream
+from node.api.without_loop import run_now
 from node.cli.console import print_answer, progress_bar, warn
 from node.cli.options import Options, api_options
 from node.cli.pin_list import find_pin
@@ -240,7 +241,6 @@ def _send_changes(
 ) -> Changes:
     from node.api.changed_files import ChangedFiles
     from node.api.known_files import KnownFiles
-    from node.client.transport import run_now
 
     async def send(path: str, query: Mapping[str, str], parts: Sequence[Part]) -> Added:
         return _send(client, flags, path, query, parts)

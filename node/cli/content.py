@@ -15,12 +15,12 @@ import click
 from node.api.content_calls import check_is_file
 from node.api.content_request import FILE, ContentPath, ContentRequest
 from node.api.content_results import Entry
+from node.api.without_loop import run_now
 from node.cli.console import print_answer, print_json, print_table, progress_bar
 from node.cli.invocation import Effect, current_invocation
 from node.cli.options import Options, api_options
 from node.client.http_content import HTTPContent
 from node.client.json_client import JSONClient
-from node.client.transport import run_now
 from node.errors import ExitCode, NodeError
 from node.escaping import escape_controls
 

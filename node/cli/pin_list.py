@@ -9,9 +9,9 @@ import click
 
 from node.api.pin_lists import RETRIED, groups, is_not_pinned
 from node.api.pin_query import PinFields
+from node.api.without_loop import run_now
 from node.cli.console import print_json
 from node.client import pin_lists
-from node.client.transport import run_now
 from node.errors import NodeError
 from node.escaping import escape_controls
 

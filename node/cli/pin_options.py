@@ -17,10 +17,10 @@ from node.api.pin_query import (
     factors_in,
     route_of,
 )
+from node.api.without_loop import run_now
 from node.cli.console import warn
 from node.cli.options import combined, time_option
 from node.client.pin_lists import with_factors_for_go
-from node.client.transport import run_now
 from node.escaping import escape_controls, json_text, quoted_names
 
 if TYPE_CHECKING:

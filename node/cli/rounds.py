@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from node.api.rounds import BATCH_S, STALL_S, Line, Rounds, checked_lines
+from node.api.without_loop import iterate_now
 from node.cli.console import new_console, print_json
 from node.cli.options import Options, time_option
 from node.cli.status import time_for_pinset_s
@@ -41,7 +42,6 @@ def read_round(
     timeout_s: float = BATCH_S,
 ) -> Generator[Line]:
     """Yield the progress of one round; raises NodeError unless the round is completed."""
-    from node.client.transport import iterate_now
 
     async def read() -> AsyncGenerator[Line]:
         with closing(
@@ -66,8 +66,6 @@ def run_rounds(
 
     ``describe`` puts the progress of a long round into words, which are also printed without a terminal.
     """
-    from node.client.transport import iterate_now
-
     timeout_s = BATCH_S + time_for_pinset_s(client)  # A round begins with a survey of all pins.
 
     async def read(query: Mapping[str, str]) -> AsyncGenerator[Line]:

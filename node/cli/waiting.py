@@ -13,10 +13,10 @@ from node import limits
 from node.api.pin_query import PinFields
 from node.api.results import PinStatus, result_from_json
 from node.api.waiting import PART_TYPES, Waiter, describe
+from node.api.without_loop import run_now
 from node.cli.console import new_console, warn
 from node.cli.invocation import Effect, current_invocation
 from node.client.daemons import pin_path
-from node.client.transport import run_now
 from node.errors import ExitCode, NodeError
 
 if TYPE_CHECKING:

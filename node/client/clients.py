@@ -6,9 +6,10 @@ from typing import Self
 from node import limits
 from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
+from node.api.without_loop import iterate_now, run_now
 from node.client.async_transport import AsyncTransport
 from node.client.http_cluster import Certificate, HTTPCluster
-from node.client.transport import BlockingTransport, iterate_now, run_now
+from node.client.transport import BlockingTransport
 
 
 class ClusterClient(BlockingCluster):

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Self, cast
 import msgspec
 
 from node import limits
+from node.api.without_loop import iterate_now, run_now
 from node.client.answers import CONNECTION_ERRORS, Answer, reason
 from node.client.daemons import MARGIN_S, Call, Daemons
-from node.client.transport import iterate_now, run_now
 
 if TYPE_CHECKING:
     from node.api.upload import Upload

@@ -4,7 +4,7 @@ import os
 import ssl
 import threading
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from typing import Protocol, TypeAlias
 
@@ -86,24 +86,3 @@ class BlockingTransport:
     async def aclose(self) -> None:
         for connection in self._connections.all():
             connection.close()
-
-
-def run_now[T](awaitable: Awaitable[T]) -> T:
-    """Return the result of a coroutine that never suspends, because its transport blocks."""
-    try:
-        next(awaitable.__await__())
-    except StopIteration as end:
-        result: T = end.value
-        return result
-    raise RuntimeError("a coroutine of a blocking client tried to use an event loop")
-
-
-def iterate_now[T](items: AsyncGenerator[T]) -> Generator[T]:
-    """Yield the items of an async generator that never suspends, and close it."""
-    try:
-        while True:
-            yield run_now(anext(items))
-    except StopAsyncIteration:
-        return
-    finally:
-        run_now(items.aclose())

@@ -12,7 +12,7 @@ from node.api.blocking import BlockingCluster
 from node.api.cluster import Cluster
 from node.api.upload import Upload
 from node.api.upload_parts import Part
-from node.client.transport import iterate_now, run_now
+from node.api.without_loop import iterate_now, run_now
 from node.embedding.cluster_peer import ClusterPeer
 from node.embedding.peer_thread import PeerHandle, PeersOwn, PeerThread, ThreadedCluster
 from raft_over_libp2p.threaded.server_thread import Inbox, describe_like, running

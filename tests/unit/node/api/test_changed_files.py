@@ -19,7 +19,7 @@ from node.api.known_files import KnownFiles
 from node.api.upload import Added, Upload
 from node.api.upload_parts import FOLDER, parts_of_path
 from node.api.upload_stream import BlockingStream
-from node.client.transport import run_now
+from node.api.without_loop import run_now
 from node.ipfs.car import CarReader
 from node.ipld.dag_pb import Link, link_cids
 from node.ipld.folder_writer import folder_blocks

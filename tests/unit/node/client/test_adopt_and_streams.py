@@ -15,7 +15,7 @@ import trio
 
 from node import InvalidRequest, NotDone, Unavailable, limits
 from node.api.upload import Upload, parts_of
-from node.client.transport import run_now
+from node.api.without_loop import run_now
 from tests.support.node.fake_daemon import Answer, FakeDaemon
 from tests.unit.node.client.faulty_daemons import client_of, with_faults
 from tests.unit.node.client.simulation import CIDS

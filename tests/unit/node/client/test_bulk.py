@@ -10,7 +10,7 @@ import pytest
 
 from node import ClusterError, InvalidRequest, OutcomeUnknown, Unfinished, limits
 from node.api import pin_lists
-from node.client.transport import iterate_now, run_now
+from node.api.without_loop import iterate_now, run_now
 from node.content.replication.progress import Progress
 from pinstate.pin import Pin
 from tests.support.node.embedded_peers import cid

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from node import ClusterError, NotDone, OutcomeUnknown, Unavailable, WaitFailed
+from node.api.without_loop import iterate_now, run_now
 from node.client.http_cluster import HTTPCluster
-from node.client.transport import iterate_now, run_now
 from node.errors import ExitCode
 from tests.unit.node.client.faulty_daemons import TIMEOUT_S, client_of, with_faults
 from tests.unit.node.client.simulation import CIDS, FAULTS, NOT_DONE, World
