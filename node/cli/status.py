@@ -6,12 +6,11 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import click
 
 from node import limits
-from node.api.errors import ClusterError
 from node.api.rounds import PIN_S
 from node.cli.console import print_fields, print_json, print_table, warn
 from node.cli.options import Options, api_options
@@ -32,7 +31,6 @@ _STANDINGS: Final = {
     "waiting": "; not in a cluster yet",
     "removed": "; removed from the cluster",
 }
-_NOT_FOUND: Final = 404
 _MIB: Final = 1024 * 1024
 
 
@@ -104,7 +102,7 @@ def _print(
 
 def get_status(client: JSONClient) -> StatusBody | None:
     """Return a daemon's status, or None from a Go daemon, which has no such path."""
-    return cast("StatusBody | None", _find(client, "/raft/status"))
+    return cast("StatusBody | None", client.find("/raft/status"))
 
 
 def time_for_pinset_s(client: JSONClient) -> float:
@@ -115,16 +113,7 @@ def time_for_pinset_s(client: JSONClient) -> float:
 
 def find_overview(client: JSONClient) -> OverviewBody | None:
     """Return a daemon's overview of the cluster, or None from a Go daemon."""
-    return cast("OverviewBody | None", _find(client, "/raft/overview"))
-
-
-def _find(client: JSONClient, path: str) -> dict[str, Any] | None:
-    try:
-        return client.get(path)
-    except ClusterError as error:
-        if error.status == _NOT_FOUND:
-            return None
-        raise
+    return cast("OverviewBody | None", client.find("/raft/overview"))
 
 
 def _print_members(status: StatusBody, names: Mapping[str, str]) -> None:

@@ -25,6 +25,7 @@ import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
@@ -172,6 +173,15 @@ class Daemons:
 
         [value] = [value async for value in self.stream(call, read)]
         return value
+
+    async def find[T](self, call: Call, parse: Callable[[Any], T]) -> T | None:
+        """Do as :meth:`fetch`, but return None for a 404: the daemon lacks the item or the route."""
+        try:
+            return await self.fetch(call, parse)
+        except ClusterError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+        return None
 
     async def stream[T](
         self, call: Call, read: Callable[[Answer], AsyncGenerator[T]]

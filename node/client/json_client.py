@@ -44,6 +44,10 @@ class JSONClient:
         """Return the JSON object at ``path``."""
         return self._fetch(self._call("GET", path, params), dict)
 
+    def find(self, path: str) -> dict[str, Any] | None:
+        """Return the JSON object at ``path``; None if the daemon lacks it, or lacks the route."""
+        return run_now(self.daemons.find(self._call("GET", path, None), partial(_of_kind, dict)))
+
     def get_as[S: msgspec.Struct](self, kind: type[S], path: str, params: Mapping[str, str]) -> S:
         """Return the JSON object at ``path``, which must have the fields of ``kind``."""
         parse: Callable[[object], S] = partial(msgspec.convert, type=kind)

@@ -3,7 +3,6 @@
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from http import HTTPStatus
 from typing import Final
 from urllib.parse import quote
 
@@ -113,12 +112,7 @@ async def with_factors_for_go(daemons: Daemons, fields: PinFields, timeout_s: fl
     least, most = factors_in(fields)
     if bool(least) == bool(most):
         return fields
-    try:
-        await daemons.fetch(Call("GET", "/raft/status", {}, timeout_s=timeout_s), object_of)
-    except ClusterError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-    else:
+    if await daemons.find(Call("GET", "/raft/status", timeout_s=timeout_s), object_of) is not None:
         return fields  # A Python peer completes the factors itself.
     query = {
         "replication-min": str(least),
@@ -140,12 +134,7 @@ async def find_pin(
 ) -> PinFields | None:
     """Return the stored pin of ``cid``, or None."""
     call = Call.of("GET", f"/allocations/{quote(cid, safe='')}", query, timeout_s)
-    try:
-        return await daemons.fetch(call, object_of)
-    except ClusterError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-    return None
+    return await daemons.find(call, object_of)
 
 
 async def _errors_in(
