@@ -101,7 +101,7 @@ def causes_in_response(message: str) -> Cause:
 
 
 def _error_for(status: int, outcome: str, message: str, causes: Cause) -> ClusterError:
-    if outcome == "unknown":
+    if outcome not in {"not-done", "no-leader"}:  # Also an outcome that this release does not know.
         return OutcomeUnknown(message, status=status)
     if outcome == "no-leader":
         return Unavailable(message, ExitCode.NO_LEADER, status=status)

@@ -39,7 +39,6 @@ ONLY_NAME: Final = "only_name"
 UNCHANGED_PATH: Final = "/raft/unchanged-pins"
 """Removes pins only if they are as listed. It is a route of its own, because a Go daemon or an earlier
 release would ignore a condition in ``DELETE /pins``."""
-_OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 _IN_URL: Final = (EXPIRE_IN, KEEP_NAMES)
 """The fields that apply to a whole request."""
 
@@ -110,7 +109,7 @@ def failure_in_list(line: Mapping[str, Any]) -> ClusterError | None:
     outcome, message = line.get("outcome", "not-done"), str(line["error"])
     is_absent = Cause.NOT_IN_PINSET in causes_in_response(message)
     status = HTTPStatus.NOT_FOUND if is_absent else HTTPStatus.OK
-    return error_of(status, outcome if outcome in _OUTCOMES else "unknown", message)
+    return error_of(status, str(outcome), message)
 
 
 def is_not_pinned(error: ClusterError) -> bool:

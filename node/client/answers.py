@@ -24,7 +24,6 @@ from node.errors import ExitCode
 CONNECTION_ERRORS: Final = (httpx.TransportError, OSError)
 """httpx passes some errors of TLS on as they are."""
 _DECODER: Final = msgspec.json.Decoder()
-_OUTCOMES: Final = ("not-done", "no-leader", "unknown")
 
 
 class Unreachable(Unavailable):
@@ -174,7 +173,7 @@ def _lack_of_route(body: Mapping[str, Any]) -> str:
 def _outcome(status: int, body: Mapping[str, Any]) -> str:
     """Return the outcome of an error. A Go daemon or a proxy names none, and may fail after the commit."""
     if "outcome" in body:
-        return str(body["outcome"]) if body["outcome"] in _OUTCOMES else "unknown"
+        return str(body["outcome"])
     has_failed = status >= HTTPStatus.INTERNAL_SERVER_ERROR and status != HTTPStatus.NOT_IMPLEMENTED
     return "unknown" if has_failed else "not-done"
 
