@@ -164,10 +164,11 @@ class UpkeepCalls(Calls):
                     continue
                 so_far = counts + Counter({name: line[name] for name in _COUNTS})
                 counts = so_far if line["is_complete"] else counts
-                await self._report(on_progress, _verification(so_far, fresh, is_complete=False))
+                progress = Verification(**so_far, findings=tuple(fresh), is_complete=False)
+                await self._report(on_progress, progress)
                 findings += fresh[: MAX_FINDINGS - len(findings)]
                 fresh = []
-        return _verification(counts, findings, is_complete=True)
+        return Verification(**counts, findings=tuple(findings), is_complete=True)
 
     async def _verified_lines(
         self,
@@ -256,12 +257,6 @@ def _result_of[ResultT: Result](line: Line, kind: type[ResultT]) -> ResultT:
         return result_from_json(line, kind)
     except ValueError as error:
         raise ClusterError(f"the daemon's answer is malformed: {error}") from error
-
-
-def _verification(
-    counts: Mapping[str, int], findings: list[VerifiedPin], *, is_complete: bool
-) -> Verification:
-    return Verification(**counts, findings=tuple(findings), is_complete=is_complete)
 
 
 def _unfinished(summary: str, last: MoveProgress) -> Unfinished:
