@@ -112,9 +112,16 @@ def _histogram(name: str, text: str, durations: Durations) -> Metric:
     return HistogramMetricFamily(name, text, buckets, durations.total_s)
 
 
+def _gauges(prefix: str, rows: Iterable[tuple[str, str, float | None]]) -> Iterator[Metric]:
+    """Yield a gauge for each row of name, description and value. An unknown value is left out."""
+    for name, text, value in rows:
+        if value is not None:
+            yield GaugeMetricFamily(prefix + name, text, float(value))
+
+
 def _server(status: RaftStatus) -> Iterator[Metric]:
     core = status.core
-    for name, text, value in (
+    yield from _gauges("raft_", [
         ("term", "Raft's current term.", core.term),
         ("is_leader", "1 if this peer is the leader.", core.role is Role.LEADER),
         ("has_leader", "1 if this peer knows a leader.", core.leader is not None),
@@ -125,18 +132,15 @@ def _server(status: RaftStatus) -> Iterator[Metric]:
         ("voters", "Members that vote.", len(core.configuration.voters)),
         ("quorum", "Voters that must work so that writes succeed.", core.configuration.quorum()),
         ("voters_reachable", "Voters that this peer reaches, itself included.", reachable_voters(status)),
-    ):  # fmt: skip
-        yield GaugeMetricFamily(f"raft_{name}", text, float(value))
+    ])  # fmt: skip
 
 
 def _disk(disk: DiskReport) -> Iterator[Metric]:
-    for name, text, value in (
+    yield from _gauges("raft_disk_", [
         ("is_full", "1 if the disk is full, so that this peer stops storing entries.", disk.is_full),
         ("is_low", "1 if the disk is full or nearly full.", disk.is_low),
         ("free_bytes", "Free space on the fullest disk of this peer's folders.", disk.free_bytes),
-    ):  # fmt: skip
-        if value is not None:
-            yield GaugeMetricFamily(f"raft_disk_{name}", text, float(value))
+    ])  # fmt: skip
 
 
 def _pinsets(reports: Mapping[str, PinsetReport]) -> Iterator[Metric]:
@@ -183,7 +187,7 @@ def _peers(status: RaftStatus) -> Iterator[Metric]:
     yield from (reachable, entries, seconds)
 
 
-def _pins(backend: Backend) -> list[Metric]:
+def _pins(backend: Backend) -> Iterator[Metric]:
     tracker = backend.tracker
     values = [
         ("_pin_queued", "Pins that wait to be stored by this peer.", tracker.queue_length),
@@ -192,20 +196,18 @@ def _pins(backend: Backend) -> list[Metric]:
     ]
     with suppress(NoState, InconsistentState):  # The number is not known.
         values.append(("", "Pins in the cluster's pinset.", len(backend.consensus.state())))
-    return [GaugeMetricFamily(f"ipfscluster_pins{name}", text, n) for name, text, n in values]
+    return _gauges("ipfscluster_pins", values)
 
 
 def _space(space: SpaceReport) -> Iterator[Metric]:
     """Yield the numbers of this peer's row in ``raft-node usage``. An unknown number is left out."""
     limit_bytes = space.limit_bytes if (space.limit_bytes or 0) < NO_LIMIT_BYTES else math.inf
-    for name, text, value in (
+    yield from _gauges("ipfscluster_", [
         ("ipfs_limit_bytes", "StorageMax of this peer's IPFS daemon; +Inf without a limit.", limit_bytes),
         ("ipfs_used_bytes", "Size of this peer's IPFS repository.", space.used_bytes),
         ("pinned_bytes", "Sum of the known sizes of this peer's copies.", space.pinned_bytes),
         ("pins_unsized", "Copies of this peer whose size is not known.", space.unsized_pins),
-    ):  # fmt: skip
-        if value is not None:
-            yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
+    ])  # fmt: skip
 
 
 def _checks(checks: ChecksReport | None) -> Iterator[Metric]:
@@ -215,14 +217,12 @@ def _checks(checks: ChecksReport | None) -> Iterator[Metric]:
         "ipfscluster_copies_healed", "Damaged copies of this peer that became whole.", checks.healed
     )
     age_s = checks.oldest_check_age_s
-    for name, text, value in (
+    yield from _gauges("ipfscluster_", [
         ("copies_damaged", "Copies of this peer with a missing or altered block.", checks.damaged),
         ("scrub_interval_seconds", "The scrub's interval; 0 if it is off.", checks.scrub_interval_s),
         ("scrub_oldest_check_age_seconds", "Age of the oldest check of this peer's copies.", age_s),
         ("scrub_unchecked_pins", "Pins whose latest check had no result.", checks.unchecked),
-    ):  # fmt: skip
-        if value is not None:
-            yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
+    ])  # fmt: skip
 
 
 def _tasks(tasks: Iterable[TaskStatus]) -> Iterable[Metric]:
@@ -245,7 +245,7 @@ def _tasks(tasks: Iterable[TaskStatus]) -> Iterable[Metric]:
 
 
 def _content(content: ContentReport, counts: CopyCounts | None) -> Iterator[Metric]:
-    for name, text, value in (
+    yield from _gauges("ipfscluster_", [
         (
             "copies_are_stale",
             "1 if the counts of copies are missing or overdue.",
@@ -266,9 +266,7 @@ def _content(content: ContentReport, counts: CopyCounts | None) -> Iterator[Metr
             "Pins of an earlier history on this peer's IPFS daemon.",
             content.leftovers,
         ),
-    ):
-        if value is not None:
-            yield GaugeMetricFamily(f"ipfscluster_{name}", text, float(value))
+    ])  # fmt: skip
     if counts and not counts.is_stale:
         family = GaugeMetricFamily(
             "ipfscluster_pins_by_copies",
