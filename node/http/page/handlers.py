@@ -59,22 +59,16 @@ class PageHandlers:
 
     def routes(self) -> list[Route]:
         return [
-            Route("/", self._page, methods=["GET"]),
+            Route("/", self._file, methods=["GET"]),
             Route("/page/{name}", self._file, methods=["GET"]),
             Route("/raft/history", self._get_history, methods=["GET"]),
         ]
 
-    async def _page(self, _: Request) -> Response:
-        return self._response("index.html")
-
     async def _file(self, request: Request) -> Response:
-        name = request.path_params["name"]
+        name = request.path_params.get("name", "index.html")
         if name not in self._files:
             raise HTTPException(404)
-        return self._response(name)
+        return Response(self._files[name], media_type=_MEDIA_TYPES[name], headers=_HEADERS)
 
     async def _get_history(self, _: Request) -> Response:
         return JSONResponse(self._history())
-
-    def _response(self, name: str) -> Response:
-        return Response(self._files[name], media_type=_MEDIA_TYPES[name], headers=_HEADERS)

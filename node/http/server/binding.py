@@ -57,7 +57,7 @@ class Binding:
         bound = socket.socket(family, socket.SOCK_STREAM)
         try:
             if isinstance(endpoint, UnixEndpoint):
-                _listen_at(bound, Path(endpoint.path), _BACKLOG)
+                _listen_at(bound, Path(endpoint.path))
                 return cls(bound, (endpoint.path, None))
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             # A tuple of host and port would lose the zone of an IPv6 address.
@@ -104,7 +104,7 @@ def is_local(address: Address) -> bool:
     return port is None or ipaddress.ip_address(host).is_loopback
 
 
-def _listen_at(unbound: socket.socket, path: Path, backlog: int) -> None:
+def _listen_at(unbound: socket.socket, path: Path) -> None:
     """Make ``unbound`` listen at ``path``, in place of a socket that nobody listens on.
 
     Raises:
@@ -118,7 +118,7 @@ def _listen_at(unbound: socket.socket, path: Path, backlog: int) -> None:
         if is_locked and _is_stale(path):
             path.unlink()
         unbound.bind(str(path))
-        unbound.listen(backlog)
+        unbound.listen(_BACKLOG)
 
 
 def _remove_closed(path: Path) -> None:
