@@ -34,8 +34,14 @@ def split_peer_addresses(texts: Iterable[str]) -> list[tuple[str, str]]:
 
 def is_cluster_name(text: str) -> bool:
     """Tell whether ``text`` is a valid ``/dnsaddr/NAME`` without a peer ID."""
-    if text != f"/dnsaddr/{dnsaddr_name(text)}":
-        return False
+    return text == f"/dnsaddr/{dnsaddr_name(text)}" and is_valid_in_go(text)
+
+
+def is_valid_in_go(text: str) -> bool:
+    """Tell whether Go peers accept ``text`` as a multiaddr."""
+    # The multiaddr package does not know some of the protocols that follow /udp.
+    if text.startswith("/") and "/udp/" in text:
+        return True
     try:
         parse_multiaddr(text)
     except ValueError:

@@ -6,8 +6,7 @@ These are the valid addresses of other transports, such as QUIC, and those that 
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from node.config.peer_multiaddr import dialable_peer_address, is_cluster_name
-from pinstate.multiaddr_check import parse_multiaddr
+from node.config.peer_multiaddr import dialable_peer_address, is_cluster_name, is_valid_in_go
 from raft_over_libp2p.host.endpoint import why_cannot_dial, why_cannot_listen
 
 _MAX_ADDRESS_CHARS: Final = 1024
@@ -38,25 +37,14 @@ def without_covered(addresses: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(address for address in addresses if not is_covered(address))
 
 
-def _is_valid_in_go(text: str) -> bool:
-    # The multiaddr package does not know some of the protocols that follow /udp.
-    if text.startswith("/") and "/udp/" in text:
-        return True
-    try:
-        parse_multiaddr(text)
-    except ValueError:
-        return False
-    return True
-
-
 def _cannot_listen(text: str) -> bool:
-    return bool(why_cannot_listen(text)) and _is_valid_in_go(text)
+    return bool(why_cannot_listen(text)) and is_valid_in_go(text)
 
 
 SKIPPED_IN: Final[Mapping[str, Callable[[str], bool]]] = {
     "cluster.listen_multiaddress": _cannot_listen,
     "--listen": _cannot_listen,
-    "cluster.announce_multiaddress": lambda t: bool(why_cannot_dial(t)) and _is_valid_in_go(t),
-    "cluster.peer_addresses": lambda text: not is_peer_address(text) and _is_valid_in_go(text),
+    "cluster.announce_multiaddress": lambda t: bool(why_cannot_dial(t)) and is_valid_in_go(t),
+    "cluster.peer_addresses": lambda text: not is_peer_address(text) and is_valid_in_go(text),
 }
 """Maps each setting or option with swarm addresses to a function that tells whether to skip an address."""

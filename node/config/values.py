@@ -80,14 +80,14 @@ def from_environment(setting: Setting, text: str) -> JSONValue:
 
 
 # As in Go's strconv.ParseBool.
-_TRUE_TEXTS: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
+TRUE_TEXTS: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 FALSE_TEXTS: Final = frozenset({"0", "f", "F", "false", "FALSE", "False"})
 
 
 def _flag_from_text(text: str) -> JSONValue:
-    if text not in _TRUE_TEXTS | FALSE_TEXTS:
+    if text not in TRUE_TEXTS | FALSE_TEXTS:
         raise ValueError(text)
-    return text in _TRUE_TEXTS
+    return text in TRUE_TEXTS
 
 
 def _number_from_text(text: str) -> JSONValue:

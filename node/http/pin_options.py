@@ -17,6 +17,7 @@ from node.api.pin_names import as_named, keeps_names, names_of, without_record
 from node.api.pin_query import PinFields, completed_factors, completed_fields
 from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
+from node.config.values import FALSE_TEXTS, TRUE_TEXTS
 from node.http.api_error import APIError, bad_request
 from pinstate.cid import parse_cid
 from pinstate.listable import LAST_LISTED_NS
@@ -35,10 +36,7 @@ STORED_OPTIONS: Final = (
     "shard_size",
 )
 """The options that the pinset keeps, by their names in JSON."""
-_FLAGS: Final = {
-    **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
-    **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
-}
+_FLAGS: Final = dict.fromkeys(TRUE_TEXTS, True) | dict.fromkeys(FALSE_TEXTS, False)
 """The values that Go's ``strconv.ParseBool`` accepts."""
 _META: Final = "meta-"
 _MODES: Final = {"recursive": PinMode.RECURSIVE, "direct": PinMode.DIRECT}

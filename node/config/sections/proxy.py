@@ -133,7 +133,6 @@ def as_api_table(table: Mapping[str, Any]) -> dict[str, Any]:
     return {
         **table,
         "http_listen_multiaddress": table["listen_multiaddress"],
-        "listen_key": "listen_multiaddress",
         "headers": {},
         "cors_allowed_methods": ("GET", "POST"),
         "cors_allowed_headers": ("*",),
