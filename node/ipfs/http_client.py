@@ -239,7 +239,7 @@ class HTTPClient:
         return None
 
 
-class Exchange:
+class Exchange(AsyncIterator[dict[str, Any]]):
     """A request on a connection, and an async iterator over the JSON objects of its response."""
 
     def __init__(self, stream: DaemonStream, timeout_s: float, requests: int = 1) -> None:
@@ -296,9 +296,6 @@ class Exchange:
                 if not data:
                     return
                 self._unparsed += data
-
-    def __aiter__(self) -> Exchange:
-        return self
 
     async def __anext__(self) -> dict[str, Any]:
         while (answer := next(self.received(), None)) is None:

@@ -17,9 +17,9 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
 import trio
@@ -69,7 +69,7 @@ _UNFINISHED: Final = TrackerStatus.PINNING | TrackerStatus.PIN_ERROR | TrackerSt
 _STORED: Final = frozenset({"pinned", "sharded"})
 
 
-class Watch:
+class Watch(AsyncIterator[Event]):
     """An async iterator over events. It loses none if a wait for the next one is cancelled."""
 
     def __init__(self, first: Iterable[Event]) -> None:
@@ -90,9 +90,6 @@ class Watch:
         """End the iteration after the events that have arrived."""
         self.is_closed = True
         self._arrived.set()
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> Event:
         await trio.lowlevel.checkpoint()

@@ -12,10 +12,9 @@ Invariants:
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from itertools import islice
 from time import monotonic
-from typing import Self
 
 import trio
 
@@ -70,7 +69,7 @@ class Reader:
             await trio.to_thread.run_sync(fetch, part, limiter=self._lookup_threads)
 
 
-class Pages[T]:
+class Pages[T](AsyncIterator[T]):
     """The result of :meth:`Reader.each`. It may be left at any time, and needs no closing."""
 
     def __init__(self, reader: Reader, pages: Iterable[T], ahead: int) -> None:
@@ -78,9 +77,6 @@ class Pages[T]:
         self._pages = iter(pages)
         self._ahead = ahead
         self._taken: deque[T] = deque()
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> T:
         if not self._taken:

@@ -195,7 +195,7 @@ class RpcClient:
             raise CallNotSent(f"cannot connect to {peer}: {error}") from error
 
 
-class _Replies:
+class _Replies(AsyncIterator[bytes]):
     """The replies of one streaming call."""
 
     def __init__(
@@ -226,9 +226,6 @@ class _Replies:
             await stream.close_write()
         self._is_requested = True
         self._waiting.deadline = trio.current_time() + self._timeout_s
-
-    def __aiter__(self) -> AsyncIterator[bytes]:
-        return self
 
     async def __anext__(self) -> bytes:
         # Thousands of replies may have arrived. Other tasks must run while the caller decodes them.

@@ -62,15 +62,12 @@ async def serve_streaming_call(
         reading.cancel_scope.cancel()
 
 
-class _Arguments:
+class _Arguments(AsyncIterator[bytes]):
     """Limits the time for which a method waits for its next argument."""
 
     def __init__(self, arguments: trio.MemoryReceiveChannel[list[bytes]]) -> None:
         self._arguments = arguments
         self._arrived: deque[bytes] = deque()
-
-    def __aiter__(self) -> AsyncIterator[bytes]:
-        return self
 
     async def __anext__(self) -> bytes:
         if not self._arrived:
