@@ -15,7 +15,7 @@ from node.pinset import limits, terms
 from node.pinset.completion import Completion
 from node.pinset.database import WRONG_INDEX, Database, Version
 from node.pinset.reader import Reader
-from node.pinset.search import Hit, PinSearch, Place, name_key
+from node.pinset.search import Hit, PinIndex, PinSearch, Place, name_key
 from node.pinset.writer import Unwritten
 from pinstate.limits import PAGE_PINS
 from pinstate.pin import NANOSECONDS_PER_S, PinType
@@ -35,8 +35,10 @@ _ABOVE: Final = b"\xff"
 """No name has this byte, and no hash in a term starts with it."""
 
 
-class DatabaseIndex:
+class DatabaseIndex(PinIndex):
     """A ``PinIndex`` for a database."""
+
+    generation = ""
 
     def __init__(
         self, written: Callable[[], Awaitable[tuple[Version, Unwritten]]], reader: Reader
@@ -47,7 +49,6 @@ class DatabaseIndex:
         """
         self._written = written
         self._reader = reader
-        self.generation = ""
         self.completion = Completion()
 
     def check_complete(self) -> None:
@@ -112,9 +113,6 @@ class DatabaseIndex:
                 count += found
                 await trio.lowlevel.checkpoint()
         return count
-
-    async def get(self, cid: bytes) -> Hit | None:
-        return next(iter(await self.get_all([cid])), None)
 
     async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
         version, unwritten = await self._written()

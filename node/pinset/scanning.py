@@ -4,14 +4,14 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 
 import trio
 
-from node.pinset.search import Hit, PinSearch, Place
+from node.pinset.search import Hit, PinIndex, PinSearch, Place
 from pinstate.limits import PAGE_PINS
 from pinstate.pin import NANOSECONDS_PER_S
 from pinstate.pin_protobuf import decode_pin
 from pinstate.state import PinState
 
 
-class ScanningIndex:
+class ScanningIndex(PinIndex):
     """A ``PinIndex`` that reads all pins for each search.
 
     It does not know the order of the log. So ``created_ms`` follows the pins' seconds and CIDs, and may
@@ -47,9 +47,6 @@ class ScanningIndex:
 
     async def count(self, search: PinSearch) -> int:
         return sum(len(search.matches(hit)) for hit in await self._oldest_first())
-
-    async def get(self, cid: bytes) -> Hit | None:
-        return next(iter(await self.get_all([cid])), None)
 
     async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
         hits = {hit.pin.cid: hit for hit in await self._oldest_first()}

@@ -174,7 +174,7 @@ class PinIndex(Protocol):
 
     async def get(self, cid: bytes) -> Hit | None:
         """Return the pin of ``cid``, or None."""
-        ...
+        return next(iter(await self.get_all([cid])), None)
 
     async def get_all(self, cids: Sequence[bytes]) -> list[Hit]:
         """Return the pins of those ``cids`` that have one, in their order. Pass at most a page of them."""
