@@ -307,7 +307,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
     # -- snapshots
 
     def snapshot(self) -> Iterator[bytes]:
-        return _Snapshot(super().snapshot(), self._writer)
+        return _when_durable(super().snapshot(), self._writer, self._writer.added_steps)
 
     def decode_snapshot(self, chunks: Iterable[bytes]) -> PinState:
         return self._load(read_records(chunks))
@@ -331,26 +331,13 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
         super().adopt(image)
 
 
-class _Snapshot:
-    """The chunks of an immutable state. The first one waits until the database is durable up to it."""
-
-    def __init__(self, chunks: Iterator[bytes], writer: Writer) -> None:
-        self._chunks = chunks
-        self._make_durable: Callable[[], None] | None = partial(
-            writer.write, writer.added_steps, is_durable=True
-        )
-
-    def __iter__(self) -> _Snapshot:
-        return self
-
-    def __next__(self) -> bytes:
-        try:
-            if self._make_durable is not None:
-                self._make_durable()
-                self._make_durable = None
-            return next(self._chunks)
-        except StorageError as error:
-            raise ValueError(str(error)) from error  # as ``Snapshotable.snapshot`` says
+def _when_durable(chunks: Iterator[bytes], writer: Writer, steps: int) -> Iterator[bytes]:
+    """Yield the chunks of an immutable state. The first one waits until the database is durable up to it."""
+    try:
+        writer.write(steps, is_durable=True)
+        yield from chunks
+    except StorageError as error:
+        raise ValueError(str(error)) from error  # as ``Snapshotable.snapshot`` says
 
 
 def _stored(state: PinState) -> StoredPinState:
