@@ -19,16 +19,14 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.errors import IPFSError, IPFSUnavailable
-from node.ipfs.block_list import BlockList
+from node.ipfs.block_list import BlockList, scratch_errors
 from node.ipfs.blocks import codec_and_multihash
 from node.ipfs.checked_reads import MAX_CHECKED_BYTES, CheckedReads, Fault, Flaw
 from node.ipfs.commands import suppress_unless_outage
 from node.ipfs.links import is_plain_leaf
 from node.kubo.block_files import block_path
 from node.limits import MAX_IPFS_ANSWER_BYTES
-from node.pinset.scratch_tables import ScratchFailed
 from node.rpc.asking import call_each
-from node.rpc.causes import ipfs_error
 from pinstate.cid import cid_text
 from raft_over_libp2p.threads import run_in_thread
 
@@ -75,21 +73,20 @@ class WalkCommands(CheckedReads):
         reader = _PageReader(self, leaves, fetch_s)
         page, below = [root], None
         try:
-            while page:
-                if await reader.can_skip(page):
-                    for cid in page:
-                        yield Visit(cid, b"")
-                    page = []
-                bodies = await reader.read(page) if page else []
-                for cid, body in zip(page, bodies, strict=False):
-                    found = await reader.check(cid, body)
-                    yield Visit(cid, found)
-                    if isinstance(found, bytes) and (links := await self.links_in(cid, found)):
-                        below = below or BlockList(self._config.scratch_folder)
-                        await below.add(links)
-                page = page[len(bodies) :] or (below.take(_PAGE_BLOCKS) if below else [])
-        except ScratchFailed as error:
-            raise ipfs_error(str(error)) from error
+            with scratch_errors():
+                while page:
+                    if await reader.can_skip(page):
+                        for cid in page:
+                            yield Visit(cid, b"")
+                        page = []
+                    bodies = await reader.read(page) if page else []
+                    for cid, body in zip(page, bodies, strict=False):
+                        found = await reader.check(cid, body)
+                        yield Visit(cid, found)
+                        if isinstance(found, bytes) and (links := await self.links_in(cid, found)):
+                            below = below or BlockList(self._config.scratch_folder)
+                            await below.add(links)
+                    page = page[len(bodies) :] or (below.take(_PAGE_BLOCKS) if below else [])
         finally:
             if below:
                 await below.aclose()
