@@ -215,12 +215,11 @@ class Overview:
             )
         contents = {str(p): each.content for p, each in answers.items() if each and each.content}
         checks = {peer: each.checks for peer, each in contents.items() if each.checks}
-        body["copies"] = copies_view(
-            self.content.parts.counter.counts, body, self._consensus.raft.applied_index, checks
-        )
+        counts = self.content.parts.counter.counts
+        body["copies"] = copies_view(counts, body, self._consensus.raft.applied_index, checks)
         body["notes"] = [*notes_of(body), *spread_notes(body["copies"]), *relayed_notes(body)]
-        body["notes"] += balance_notes(members, self.content.parts.counter.counts)
-        body["notes"] += room_notes(self.content.parts.counter.counts)
+        body["notes"] += balance_notes(members, counts)
+        body["notes"] += room_notes(counts)
         body["notes"] += kubo_notes(members, answers)
         body["notes"] += [
             note
@@ -239,7 +238,7 @@ class Overview:
         )
         body["problems"] = problems_of(
             body,
-            content_problems(body, contents, self.content.parts.counter.counts),
+            content_problems(body, contents, counts),
             is_removed=self._raft_monitor.is_removed,
             is_excluded=is_excluded,
             is_loading=core.is_loading,

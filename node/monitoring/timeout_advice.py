@@ -16,9 +16,9 @@ def fitting_timeout_s(round_trip_s: float) -> int:
     return math.ceil(_ROUND_TRIPS * round_trip_s)
 
 
-def lease_advice(name: str, expired_lease_s: float | None, config: RaftConfig) -> list[str]:
+def lease_advice(name: str, expired_lease_s: float, config: RaftConfig) -> list[str]:
     """Advise a longer leader lease if the member ``name`` stepped down with one below ``NEW_LEASE_S``."""
-    if expired_lease_s is None or expired_lease_s >= NEW_LEASE_S:
+    if expired_lease_s >= NEW_LEASE_S:
         return []
     *others, lease = TIMEOUT_KEYS
     keys = [*(key for key in others if getattr(config, f"{key}_s") < NEW_LEASE_S), lease]
