@@ -198,9 +198,7 @@ class ClusterMembership:
             Suffrage.VOTER,
             Suffrage.NONVOTER,
         }
-        if peer.multihash != PeerID.parse(oplog.raft.server_id).multihash and (
-            op is not None or not is_member
-        ):
+        if server_id != oplog.raft.server_id and (op is not None or not is_member):
             await self._reach(peer, op, timeout_s)
         if is_voter and not is_member:
             left_s = deadline - trio.current_time()
