@@ -206,9 +206,7 @@ def read_time(value: object) -> int | None:
 
 
 def _integer(value: object) -> int:
-    # Compare exact types, because a bool is an int in Python.
-    if type(value) is int:
-        return value
+    """Convert a value whose exact type is not ``int``. A bool is refused, although it is an int in Python."""
     if value is None:
         return 0
     if type(value) is float and value.is_integer():
