@@ -33,10 +33,7 @@ def id_command(options: Options) -> None:
     """Show a running peer's ID, name and addresses."""
     with options.client() as client:
         peer = client.get("/id")
-    if options.is_json:
-        print_json(peer)
-    else:
-        _print_peer(peer)
+    _print_peer(peer, is_json=options.is_json)
 
 
 @click.command("version")
@@ -69,10 +66,7 @@ def peers_ls(options: Options) -> None:
             )
             return
         for peer in _describe_members(client):
-            if options.is_json:
-                print_json(peer)
-            else:
-                _print_peer(peer)
+            _print_peer(peer, is_json=options.is_json)
 
 
 @peers_command.command("add", short_help="Add a peer by its multiaddr or ID.")
@@ -318,8 +312,11 @@ def _with_membership(error: ClusterError, client: JSONClient, peer: str) -> Clus
     return OutcomeUnknown(f"{error}; {now}: see `raft-node peers ls`", status=error.status)
 
 
-def _print_peer(peer: dict[str, object]) -> None:
+def _print_peer(peer: dict[str, object], *, is_json: bool) -> None:
     """Print a peer in the format of ipfs-cluster-ctl."""
+    if is_json:
+        print_json(peer)
+        return
     others = len(cast("list[str]", peer.get("cluster_peers") or [])) - 1
     name = escape_controls(str(peer.get("peername", "")))
     head = f"{styled(escape_controls(str(peer['id'])), 'bold')} | {name}"

@@ -51,9 +51,7 @@ def status_command(
             )
         else:
             found = survey(client, "/pins", params | ({"filter": statuses} if statuses else {}))
-        _print(
-            found, is_json=options.is_json, batch_pins=1 if cids else limits.MAX_STREAM_CHUNK_PINS
-        )
+        _print(found, is_json=options.is_json, is_survey=not cids)
 
 
 @click.command("recover", short_help="Retry what peers failed to pin or unpin.")
@@ -83,8 +81,7 @@ def recover_command(options: Options, *, cids: tuple[str, ...], local: bool) -> 
             )
         else:
             found = survey(client, "/pins/recover", params, method="POST")
-        batch_pins = 1 if cids else limits.MAX_STREAM_CHUNK_PINS
-        _print(map(noted, found), is_json=options.is_json, batch_pins=batch_pins)
+        _print(map(noted, found), is_json=options.is_json, is_survey=not cids)
         # A member whose IPFS daemon is down may list no pin, or report only an error of the pin.
         if overview := find_overview(client):
             silent.update(
@@ -106,8 +103,9 @@ def _cid_path(text: str) -> str:
     return pin_path(cid)
 
 
-def _print(statuses: Iterable[dict[str, Any]], *, is_json: bool, batch_pins: int) -> None:
-    """Write ``batch_pins`` statuses at a time, because each write takes longer than a status."""
+def _print(statuses: Iterable[dict[str, Any]], *, is_json: bool, is_survey: bool) -> None:
+    """Write the statuses of a survey in batches, because each write takes longer than a status."""
+    batch_pins = limits.MAX_STREAM_CHUNK_PINS if is_survey else 1
     texts = []
     try:
         for status in statuses:

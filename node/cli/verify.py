@@ -7,7 +7,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack
-from itertools import islice
+from itertools import batched
 from typing import TYPE_CHECKING, Any, Final
 
 import click
@@ -98,8 +98,7 @@ def _bodies(cids: Iterable[str] | None) -> Iterator[bytes | None]:
     if cids is None:
         yield None
         return
-    rest = iter(cids)
-    while batch := list(islice(rest, VERIFIED_CIDS)):
+    for batch in batched(cids, VERIFIED_CIDS, strict=False):
         yield json.dumps({"cids": batch}).encode()
 
 
