@@ -8,9 +8,9 @@
 """
 
 import math
-from collections.abc import AsyncIterable, Iterator
+from collections.abc import AsyncIterable, AsyncIterator, Iterator
 from contextlib import contextmanager
-from typing import Final, Self
+from typing import Final
 
 import trio
 
@@ -171,7 +171,7 @@ class SpaceAccount(Sizes):
             self.reservations.release(reservation)
 
 
-class GuardedBody:
+class GuardedBody(AsyncIterator[bytes]):
     """The body of an upload, which raises ``NoRoom`` at the floor, and keeps its reservation from lapsing.
 
     This is not an async generator, because nothing would close that when an upload fails.
@@ -187,9 +187,6 @@ class GuardedBody:
     ) -> None:
         self._pieces, self._account, self._is_exempt = aiter(body), account, is_exempt
         self._reservation = reservation
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> bytes:
         piece = await anext(self._pieces)

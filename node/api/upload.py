@@ -17,7 +17,7 @@ from collections.abc import (
 from dataclasses import dataclass
 from pathlib import Path
 from threading import get_ident
-from typing import Any, Final, NamedTuple, Protocol, Self, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 from urllib.parse import quote_plus
 
 from node import limits
@@ -191,16 +191,13 @@ class Upload:
 
 
 @dataclass(frozen=True, slots=True)
-class _AsyncPieces:
+class _AsyncPieces(AsyncIterator[bytes]):
     """An async iterator that, unlike an async generator, need not be closed if its reader stops."""
 
     pieces: Iterator[_Piece]
     streams: list[AsyncStream]
     run_blocking: RunBlocking
     advance: Callable[[int], None]
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> bytes:
         while True:

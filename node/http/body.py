@@ -2,7 +2,8 @@
 
 import math
 import re
-from typing import Final, Self
+from collections.abc import AsyncIterator
+from typing import Final
 
 from starlette.requests import ClientDisconnect, Request
 
@@ -25,7 +26,7 @@ async def read_body(request: Request) -> bytes:
         raise APIError(400, _INCOMPLETE) from error
 
 
-class BodyStream:
+class BodyStream(AsyncIterator[bytes]):
     """The pieces of a body of any size, for uploads.
 
     The client waits while the application does not ask for the next piece, so the server never holds
@@ -43,9 +44,6 @@ class BodyStream:
         """The size that the client has announced, or 0. It is only a hint."""
         self._receive = request.receive
         self._is_complete = False
-
-    def __aiter__(self) -> Self:
-        return self
 
     async def __anext__(self) -> bytes:
         while not self._is_complete:

@@ -19,7 +19,6 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
-from node import limits
 from node.pinset.holders import stays_holder_in
 from node.pinset.stored_state import look_up
 from node.tracker.ownership.pin_record import PinRecord, for_each
@@ -31,7 +30,6 @@ _ADD: Final = (
     "WHERE NOT EXISTS (SELECT * FROM pins WHERE cid = column1)"
 )
 _REMOVE: Final = "DELETE FROM borrowed WHERE cid IN ({cids})"
-_PAGE: Final = "SELECT cid FROM borrowed WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
 
 
 @dataclass(eq=False, repr=False)
@@ -85,9 +83,8 @@ class NotOwnedPins:
 
         CIDs in ``wanted`` are left out, because this peer holds them. Raises ``StorageError``.
         """
-        while page := self._record().read(_PAGE, after, last, limits.RECORD_PAGE_PINS):
-            for (cid,) in page:
+        for page in self._record().cid_pages("borrowed", after, last):
+            for cid in page:
                 if cid not in wanted:
                     self._share.review(cid)
-            after = page[-1][0]
             await trio.lowlevel.checkpoint()

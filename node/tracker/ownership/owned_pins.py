@@ -78,13 +78,17 @@ class OwnedPins:
 
     # -- pins
 
-    def is_recorded(self, cid: bytes) -> bool:
+    def is_recorded(self, cid: bytes, *, with_leftovers: bool = True) -> bool:
         """Tell whether the cluster may have a pin of ``cid`` on Kubo."""
-        return self._has_entry(cid, is_moved=True)
+        try:
+            entry = self._record.get(cid)
+        except StorageError:
+            return True  # The operation that follows reports the error.
+        return entry is not None and (with_leftovers or entry.is_current)
 
     def must_release(self, cid: bytes, *, is_moved: bool) -> bool:
         """Tell whether ``cid`` needs an unpin operation once this peer is no holder. Leftovers need none."""
-        return self._has_entry(cid, is_moved=is_moved) or cid in self.tables.not_owned
+        return self.is_recorded(cid, with_leftovers=is_moved) or cid in self.tables.not_owned
 
     def is_kept(self, cid: bytes) -> bool:
         """Tell whether an upload needs the pin of ``cid``."""
@@ -96,13 +100,6 @@ class OwnedPins:
             return self._record.copies_among(cids)
         except StorageError:
             return set(cids)
-
-    def _has_entry(self, cid: bytes, *, is_moved: bool) -> bool:
-        try:
-            entry = self._record.get(cid)
-        except StorageError:
-            return True  # The operation that follows reports the error.
-        return entry is not None and (is_moved or entry.is_current)
 
     async def pin_for_holders(self, pin: Pin, progress: Callable[[int], None]) -> None:
         """Pin content that Kubo has, although ``pin`` is allocated to other members.
@@ -266,7 +263,10 @@ class OwnedPins:
         return self._pin_name if self._ipfs.tells_names else ""
 
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> None:
-        """Record a pin that is about to be made, with the owner that :meth:`_name_for` gives it."""
+        """Record a pin that is about to be made, with the owner that :meth:`_name_for` gives it.
+
+        With ``held``, nothing is awaited between the two calls, so both see the same entry.
+        """
         entry, is_upload = self._record.get(cid) if held else None, cid in self.holds.running
         if held and not _is_ours(entry, held):
             await self._record.remove(cid)

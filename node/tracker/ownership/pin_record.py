@@ -211,6 +211,13 @@ class PinRecord:
             limits.RECORD_PAGE_PINS,
         )
 
+    def cid_pages(self, table: str, after: bytes, last: bytes) -> Iterator[list[bytes]]:
+        """Yield the CIDs of ``table`` above ``after`` and up to ``last``. The table may change meanwhile."""
+        query = f"SELECT cid FROM {table} WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
+        while page := [cid for (cid,) in self.read(query, after, last, limits.RECORD_PAGE_PINS)]:
+            after = page[-1]
+            yield page
+
     def pages(self) -> Iterator[list[Entry]]:
         """Yield all entries, a few at a time. The record may change meanwhile."""
         query = f"{_SELECT} WHERE cid > ? ORDER BY cid LIMIT {limits.RECORD_PAGE_PINS}"

@@ -85,11 +85,9 @@ class SizeRecord:
         self, after: bytes, last: bytes, held: Callable[[Sequence[bytes]], Container[bytes]]
     ) -> None:
         """Do :meth:`forget` for a range of CIDs, except for those that ``held`` returns."""
-        query = "SELECT cid FROM sizes WHERE cid > ? AND cid <= ? ORDER BY cid LIMIT ?"
         with suppress(StorageError):
-            while rows := self._record().read(query, after, last, limits.RECORD_PAGE_PINS):
-                cids = [cid for (cid,) in rows]
-                after, kept = cids[-1], held(cids)
+            for cids in self._record().cid_pages("sizes", after, last):
+                kept = held(cids)
                 await self.forget([cid for cid in cids if cid not in kept])
 
     async def store(self, sizes: Mapping[bytes, Size]) -> None:

@@ -35,7 +35,7 @@ from node.pinset.pin_clock import PinClock
 from node.pinset.stored_state import look_up
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
-from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.ownership.pinset_histories import AFTER_ALL_CIDS, PinsetHistories
 from node.tracker.ownership.record_tables import RecordTables
 from node.tracker.share import Share
 from node.work.batches import batched
@@ -55,7 +55,6 @@ _GAP_S: Final = 3.0
 _MAX_UNSAVED_PINS: Final = 65_536
 _SET_BY_USERS: Final = attrgetter("timestamp", "replication_factor_min", "replication_factor_max")
 _CEDE: Final = "INSERT OR IGNORE INTO ceded SELECT cid FROM copies WHERE cid IN ({cids})"
-_PAGE: Final = "SELECT cid FROM ceded WHERE cid > ? ORDER BY cid LIMIT ?"
 _UNCEDE: Final = "DELETE FROM ceded WHERE cid IN ({cids})"
 
 
@@ -207,13 +206,11 @@ class Absences:
 
     async def _review(self) -> None:
         """Clear the mark of each ceded copy that this peer is to keep again. It has missed that write."""
-        after = b""
-        while page := [cid for (cid,) in self._tables.record.read(_PAGE, after, PAGE_PINS)]:
+        for page in self._tables.record.cid_pages("ceded", b"", AFTER_ALL_CIDS):
             await look_up(self._share.catch_up(), page)
             for pin in filter(None, map(self._share.catch_up().get, page)):
                 if self._stays(pin):
                     self._set(pin.cid, is_ceded=False)
-            after = page[-1]
             await trio.lowlevel.checkpoint()
 
     async def _save(self) -> None:
