@@ -38,10 +38,11 @@ def guard_pipes(context: click.Context) -> None:
 
 
 def _guarded(stream: TextIO, *, ends_command: bool) -> TextIO:
+    # It is guarded, or a program has replaced it.
     if stream not in (
         sys.__stdout__,
         sys.__stderr__,
-    ):  # It is guarded, or a program has replaced it.
+    ):
         return stream
     with suppress(OSError):
         if isinstance(stream, io.TextIOWrapper) and _is_pipe(stream.fileno()):

@@ -152,9 +152,8 @@ async def _errors_in(
             yield error
     if count < len(pins):
         raise answer.broken(f"{answer.url} answered {count} of {len(pins)} pins")
-    if (
-        lacks_leader
-    ):  # This error concerns no pin. It makes the next attempt begin at the next daemon.
+    # This error concerns no pin. It makes the next attempt begin at the next daemon.
+    if lacks_leader:
         raise Unavailable(f"the daemon at {answer.url} has no leader")
 
 

@@ -260,9 +260,8 @@ def _secret(setting: Setting, value: JSONValue) -> str:
 
 
 def _auth_secret(setting: Setting, value: JSONValue) -> str:
-    secret = str(_check_type(setting, value)).rstrip(
-        "\r\n"
-    )  # A secret from a file ends in a line end.
+    # A secret from a file ends in a line end.
+    secret = str(_check_type(setting, value)).rstrip("\r\n")
     try:
         authorization_of(secret)
     except ValueError:

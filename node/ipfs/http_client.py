@@ -359,9 +359,8 @@ class Exchange(AsyncIterator[dict[str, Any]]):
                 self._parse()
                 self._check()
                 if self._is_complete:
-                    return bytes(
-                        memoryview(self._body)[:-1]
-                    )  # on_message_complete appended a line end.
+                    # on_message_complete appended a line end.
+                    return bytes(memoryview(self._body)[:-1])
                 is_long = len(self._body) > _READ_BYTES
                 await self._receive(_LONG_READ_BYTES if is_long else _READ_BYTES)
         finally:

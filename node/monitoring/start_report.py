@@ -95,9 +95,8 @@ def _report_how_to_join(
         else "another machine"
     )
     flags = ""
-    if (
-        kubo := config.ipfs.managed
-    ):  # With an ordinary Kubo, a new member would publish the content.
+    # With an ordinary Kubo, a new member would publish the content.
+    if kubo := config.ipfs.managed:
         flags = "--ipfs managed " + ("" if kubo.is_private else "--ipfs-network public ")
     report("to join", f"raft-node init {flags}--join {best}")
     report("", f"run this on {machine}. It asks for the cluster secret, which is {secret_location}")

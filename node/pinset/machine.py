@@ -391,10 +391,11 @@ def _check_digest(database: Database, check_cancelled: Callable[[], None]) -> No
     if not stored:
         digest = read_digest(database, check_cancelled)
         database.head = structs.replace(database.head, digest=digest)
+        # The next write stores it, too.
         with (
             suppress(DiskFull),
             closing(Writer(database)) as writer,
-        ):  # The next write stores it, too.
+        ):
             writer.write(0, is_durable=True)
     elif _is_small(database) and stored != read_digest(database, check_cancelled):
         raise database.damaged("its pins do not match its digest")

@@ -86,9 +86,8 @@ class Pages[T](AsyncIterator[T]):
         return self._taken.popleft()
 
     def _take(self) -> None:
-        deadline = (
-            monotonic() + limits.MAX_HOLD_S
-        )  # On a slow disk, the caller gets each page at once.
+        # On a slow disk, the caller gets each page at once.
+        deadline = monotonic() + limits.MAX_HOLD_S
         for page in islice(self._pages, self._ahead):
             self._taken.append(page)
             if monotonic() > deadline:

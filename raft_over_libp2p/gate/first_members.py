@@ -94,9 +94,8 @@ class FirstMembers:
         members, now = self._core_status().configuration.ids, trio.current_time()
         if self.ask_members is None or not is_first or peer not in members:
             return ""
-        if now >= self._next_question.get(
-            peer, now
-        ):  # Votes wait for it, so it is brief and seldom.
+        # Votes wait for it, so it is brief and seldom.
+        if now >= self._next_question.get(peer, now):
             self._next_question[peer] = now + _ASK_EVERY_S
             self._named.pop(peer, None)
             with trio.move_on_after(_ASK_S):

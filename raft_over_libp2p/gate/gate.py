@@ -219,9 +219,8 @@ class Gate:
                     return outcome.reason or "the peer did not answer the greeting"
             elif isinstance(outcome.response, Greeting):
                 self._hear(peer, outcome.response)
-        if (
-            self._standing.greetings.get(peer) is before
-        ):  # A starting peer may have greeted us since.
+        # A starting peer may have greeted us since.
+        if self._standing.greetings.get(peer) is before:
             self._hear(peer, None)
         return ""
 
@@ -249,9 +248,8 @@ class Gate:
                 await self._news.wait()
             if self._has_greeted_stranger:
                 self._has_greeted_stranger = False
-                self._transport.set_members(
-                    self._members
-                )  # Closes the idle streams to other peers.
+                # Closes the idle streams to other peers.
+                self._transport.set_members(self._members)
 
 
 def _size_bytes(request: Request) -> int:

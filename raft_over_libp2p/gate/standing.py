@@ -570,9 +570,8 @@ class Standing:
                 f"this server is a voter, but {self._store.path} has no log: it may have lost its "
                 "folder. It gets the log from the leader, and does not vote until it has caught up",
             )
-        if (
-            not self._server.core_status().last_index
-        ):  # A blank server gets this leader's first state.
+        # A blank server gets this leader's first state.
+        if not self._server.core_status().last_index:
             self._store.first_state = leader.first_state
         return await self._admit(admission.admitted_by(leader))
 

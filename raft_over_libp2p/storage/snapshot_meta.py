@@ -157,9 +157,8 @@ def _base64(values: Mapping[str, object], key: str) -> bytes:
     if values.get(key) is None:
         return b""
     text = _text(values, key)
-    if (
-        not len(text) % _BASE64_DIGITS
-    ):  # Even in strict mode, a2b_base64 accepts additional padding.
+    # Even in strict mode, a2b_base64 accepts additional padding.
+    if not len(text) % _BASE64_DIGITS:
         with suppress(ValueError):
             return a2b_base64(text, strict_mode=True)
     raise MalformedMessage(f"its {key} is not base64")

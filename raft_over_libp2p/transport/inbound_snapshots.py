@@ -38,9 +38,8 @@ class SnapshotBody:
             paused_at = trio.current_time()
             if not self._left_bytes or not await snapshot.drain():
                 return
-            self._began += (
-                trio.current_time() - paused_at
-            )  # The peer is not to blame for that time.
+            # The peer is not to blame for that time.
+            self._began += trio.current_time() - paused_at
             self.surplus = await self._read(self._size_bytes - self._left_bytes + 1, self._began)
             if not self.surplus:
                 raise MalformedMessage("the stream ended within a snapshot")

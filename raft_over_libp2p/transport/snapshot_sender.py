@@ -148,9 +148,8 @@ class SnapshotSender:
         if self.bytes_total > SMALL_SNAPSHOT_BYTES:
             chunk = await run_in_thread(source.read, _READ_IN_THREAD_BYTES)
         else:
-            chunk = source.read(
-                SNAPSHOT_CHUNK_BYTES
-            )  # Verifying it has put it into the page cache.
+            # Verifying it has put it into the page cache.
+            chunk = source.read(SNAPSHOT_CHUNK_BYTES)
         if not 0 < len(chunk) <= self.bytes_total - self.bytes_sent:
             raise StorageError(
                 f"its size changed: read {len(chunk)} bytes after {self.bytes_sent} of {self.bytes_total}"

@@ -36,9 +36,8 @@ def encode_configuration(configuration: Configuration) -> bytes:
     return CONFIGURATION.write({"Servers": servers or None})
 
 
-@lru_cache(
-    maxsize=8
-)  # Each entry is decoded when it arrives, is applied and is read from the disk.
+# Each entry is decoded when it arrives, is applied and is read from the disk.
+@lru_cache(maxsize=8)
 def decode_configuration(data: bytes) -> Configuration:
     """Decode a configuration in either format. Like Go, ignore data after it.
 

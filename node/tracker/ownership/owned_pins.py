@@ -147,9 +147,8 @@ class OwnedPins:
     ) -> None:
         """Pin content that Kubo does not pin, or pins only directly as ``held``."""
         update = pin.pin_update if held is None else None
-        if (
-            update
-        ):  # The new pin inherits the old one's name, and so would look like the operator's.
+        # The new pin inherits the old one's name, and so would look like the operator's.
+        if update:
             old = await self._ipfs.held(update)
             update = update if old and old.name in {self._pin_name, None} else None
         name = self._name_for(pin.cid, held)
@@ -232,9 +231,8 @@ class OwnedPins:
             wanted = {pin.cid: pin for pin in pins}
             free = self._lock_free(due(wanted), locks)
             held = await self._pinned_among(free)
-            if (
-                not is_upload
-            ):  # An upload's pin is not in the pinset yet, so it cannot join this history.
+            # An upload's pin is not in the pinset yet, so it cannot join this history.
+            if not is_upload:
                 recursive = [cid for cid, mode in held.items() if mode is PinMode.RECURSIVE]
                 await self._take_held([wanted[cid] for cid in recursive])
                 for cid in recursive:
@@ -336,9 +334,8 @@ class OwnedPins:
         # A move is a write. So a copy that is still newly pinned was only kept for an upload's holders.
         are_uploads = is_moved and all(self.verdicts.is_newly_pinned(e.cid) for e, _ in pins)
         hint = GarbageHint.PASSED_UPLOAD if are_uploads else GarbageHint.UNPIN
-        if (
-            pins
-        ):  # A pin that was never finished leaves garbage, too, although Kubo has no pin to remove.
+        # A pin that was never finished leaves garbage, too, although Kubo has no pin to remove.
+        if pins:
             with (
                 self._account.garbage.unpinning(hint),
                 self.gate.releasing() if is_moved else nullcontext(),
@@ -471,9 +468,8 @@ class OwnedPins:
             async with self._lock(cid):
                 held, entry = await self._ipfs.held(cid), self._record.get(cid)
                 if entry and self._is_leftover(entry) and (held is None or _is_ours(entry, held)):
-                    with trio.CancelScope(
-                        shield=True
-                    ):  # A cancelled unpin could remove the next pin.
+                    # A cancelled unpin could remove the next pin.
+                    with trio.CancelScope(shield=True):
                         with trio.move_on_after(limits.IPFS_ANSWER_S):
                             await self._remove([(entry, held)])
                             return

@@ -421,9 +421,8 @@ class PinRecord:
 def _is_damage(error: Exception) -> bool:
     """Tell whether the contents of the file caused ``error``."""
     code = getattr(error, "sqlite_errorcode", 0)
-    if isinstance(
-        error, sqlite3.IntegrityError
-    ):  # Only a wrong index of ``forgotten`` causes this.
+    # Only a wrong index of ``forgotten`` causes this.
+    if isinstance(error, sqlite3.IntegrityError):
         return code == sqlite3.SQLITE_CONSTRAINT_UNIQUE
     if code == sqlite3.SQLITE_ERROR:  # The start has checked the schema, so the statement is wrong.
         return False

@@ -39,9 +39,8 @@ class PinSearch:
         """
         for (cid,) in self._tables.record.read_among("SELECT cid FROM forgotten", cids):
             held = None
-            with (
-                suppress_unless_outage()
-            ):  # A denylist that names this CID must not end the search.
+            # A denylist that names this CID must not end the search.
+            with suppress_unless_outage():
                 held = await self._ipfs.held(cid)  # Kubo's list may be older than the removal.
             if held and self._is_own_name(held.name):
                 await self._add_found([cid])

@@ -105,8 +105,7 @@ class DaemonQuestions:
             raise ListNeeded
         try:
             modes = await self._ipfs.pinned_among(cids)
-        except (
-            IPFSError
-        ) as error:  # A denylist may name one of the CIDs, which does not stop a list.
+        except IPFSError as error:
+            # A denylist may name one of the CIDs, which does not stop a list.
             raise ListNeeded from error
         return [cid for cid, mode in modes.items() if mode is PinMode.RECURSIVE]
