@@ -4,7 +4,7 @@ The blocks go to ``block/put``, and not to ``dag/import``. Kubo imports with its
 pin that waits for an imported block would not notice that block.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, aclosing, nullcontext
 from functools import partial
 from typing import Final, NamedTuple
@@ -20,6 +20,7 @@ from node.rpc.methods import BLOCK_STREAM
 from node.rpc.wire import decode_object, read_map
 from pinstate import go_msgpack
 from pinstate.cid import check_cid_bytes
+from raft_over_libp2p.batching import batched_by_size
 
 BLOCK_S: Final = 60.0
 """The timeout for a holder to accept one piece, and to respond after the last piece of a stream."""
@@ -51,8 +52,8 @@ async def send_parcels(client: RpcClient, peer: PeerID, parcels: Sequence[Parcel
     blocks = [block for parcel in parcels for block in parcel.blocks]
 
     async def pieces() -> AsyncGenerator[bytes]:
-        for piece in _pieces(blocks):
-            yield piece
+        for piece in batched_by_size(blocks, len, PIECE_BYTES):
+            yield b"".join(piece)
             for parcel in parcels:
                 parcel.note_progress()
 
@@ -65,19 +66,6 @@ async def send_parcels(client: RpcClient, peer: PeerID, parcels: Sequence[Parcel
             raise
         return [False] * len(parcels)
     return [True] * len(parcels)
-
-
-def _pieces(blocks: Iterable[bytes]) -> Iterator[bytes]:
-    piece: list[bytes] = []
-    size_bytes = 0
-    for block in blocks:
-        piece.append(block)
-        size_bytes += len(block)
-        if size_bytes >= PIECE_BYTES:
-            yield b"".join(piece)
-            piece, size_bytes = [], 0
-    if piece:
-        yield b"".join(piece)
 
 
 async def store_blocks(

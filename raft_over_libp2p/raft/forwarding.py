@@ -29,6 +29,7 @@ from itertools import count
 from typing import Any
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.batching import batched_by_size
 from raft_over_libp2p.core.events import CallFailed, ResponseReceived
 from raft_over_libp2p.core.machine import Machine
 from raft_over_libp2p.core.messages import (
@@ -239,13 +240,9 @@ class Forwarder:
 
 def _split(proposals: Iterable[Proposal]) -> Iterator[list[Proposal]]:
     """Divide ``proposals`` into parts that each fit into a request."""
-    part: list[Proposal] = []
-    size_bytes = 0
-    for proposal in proposals:
-        part.append(proposal)
-        size_bytes += proposal.size_bytes
-        if len(part) == limits.MAX_APPEND_ENTRIES or size_bytes >= limits.MAX_ENTRY_DATA_BYTES:
-            yield part
-            part, size_bytes = [], 0
-    if part:
-        yield part
+    return batched_by_size(
+        proposals,
+        lambda each: each.size_bytes,
+        limits.MAX_ENTRY_DATA_BYTES,
+        limits.MAX_APPEND_ENTRIES,
+    )

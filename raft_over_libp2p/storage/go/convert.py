@@ -11,6 +11,7 @@ from itertools import zip_longest
 from typing import Final
 
 from raft_over_libp2p import limits
+from raft_over_libp2p.batching import batched_by_size
 from raft_over_libp2p.core.interfaces import InitialState
 from raft_over_libp2p.core.log import Log
 from raft_over_libp2p.core.ready import HardState
@@ -159,16 +160,7 @@ def stored_entries(folder: DataFolder, first: Index) -> Iterator[LogEntry]:
 
 
 def _batches(entries: Iterable[LogEntry]) -> Iterator[list[LogEntry]]:
-    batch: list[LogEntry] = []
-    size = 0
-    for entry in entries:
-        batch.append(entry)
-        size += len(entry.encoded or b"")
-        if len(batch) == _BATCH_ENTRIES or size >= _BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
+    return batched_by_size(entries, lambda e: len(e.encoded or b""), _BATCH_BYTES, _BATCH_ENTRIES)
 
 
 def prevent_go_from_starting(fs: FileSystem, path: str) -> None:
