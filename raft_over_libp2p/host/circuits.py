@@ -34,11 +34,12 @@ from raft_over_libp2p.host.circuit_wire import (
     encode,
     receive,
 )
-from raft_over_libp2p.host.connections import direct_connection, is_relayed, open_connections
+from raft_over_libp2p.host.connections import direct_connection, open_connections
 from raft_over_libp2p.host.dialing import Dialler, root_cause
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.tcp import TCPTransport
 from raft_over_libp2p.host.yamux import YamuxConnection, YamuxStream
+from raft_over_libp2p.transport.streams import is_relayed
 
 _FAILED: Final = (BaseLibp2pError, ValueError, trio.TooSlowError)
 """The errors of a stream, of a malformed message, and of py-libp2p's handshakes."""

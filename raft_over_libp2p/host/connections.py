@@ -2,17 +2,11 @@
 
 from typing import cast
 
-from libp2p.abc import IMuxedConn
-from libp2p.connection_types import ConnectionType
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 
 from raft_over_libp2p.host.yamux import YamuxConnection
-
-
-def is_relayed(connection: IMuxedConn) -> bool:
-    """Tell whether ``connection`` passes through a relay."""
-    return connection.get_connection_type() is ConnectionType.RELAYED
+from raft_over_libp2p.transport.streams import is_relayed
 
 
 def open_connections(swarm: Swarm, peer: ID | None = None) -> list[YamuxConnection]:

@@ -32,8 +32,9 @@ from raft_over_libp2p.host.circuit_wire import (
     named_peer,
     receive,
 )
-from raft_over_libp2p.host.connections import direct_connection, is_relayed
+from raft_over_libp2p.host.connections import direct_connection
 from raft_over_libp2p.host.yamux import YamuxConnection, YamuxStream
+from raft_over_libp2p.transport.streams import is_relayed
 
 _RESERVATION_S: Final = 3600
 """The validity that the relay tells a Go peer which asks for a reservation. The relay stores none."""

@@ -511,9 +511,8 @@ class YamuxConnection(IMuxedConn):
     """One connection and its streams; :meth:`start` runs it."""
 
     is_write_cancel_safe = True
-    """Tells ``raft_over_libp2p.transport.streams`` that a write may be cancelled."""
-    has_lazy_streams = True
-    """Tells the same module that streams open without waiting, and have ``prepend``."""
+    """Tells ``raft_over_libp2p.transport.streams`` that this is not a muxer of py-libp2p. So a write may be
+    cancelled, and streams open without waiting, and have further methods such as ``prepend``."""
 
     def __init__(
         self, conn: ISecureConn, peer_id: ID, bare_protocols: BareProtocols | None = None

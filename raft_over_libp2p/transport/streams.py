@@ -115,26 +115,21 @@ class RaftStream:
         self._is_stock = _is_stock(stream.muxed_conn)
         if self._is_stock:
             self._stream = self._muxed = StockStream(cast("INetStream", stream), host.swarm)
+        else:
+            self._muxed.protocol = protocol
         self._host = host
         self._is_closed = False
         self.peer = _server_id(stream.muxed_conn.peer_id)
         self._boundary = _boundary_of(self.peer)
-        # Only the muxer in raft_over_libp2p.host.yamux has these.
-        self._write_nowait: Callable[[bytes], bool] | None = getattr(
-            self._muxed, "write_nowait", None
-        )
-        self._stop_reading: Callable[[], None] | None = getattr(self._muxed, "stop_reading", None)
-        if self._stop_reading is not None:
-            self._muxed.protocol = protocol
 
     def set_priority(self, priority: Priority) -> None:
         """Set the priority of later writes. py-libp2p's own muxers have no priorities."""
-        if self._stop_reading is not None:
+        if not self._is_stock:
             self._muxed.priority = priority
 
     def enlarge_window(self) -> None:
         """Let the peer send a long answer without a pause. With py-libp2p's own muxers this does nothing."""
-        if self._stop_reading is not None:
+        if not self._is_stock:
             self._muxed.enlarge_window()
 
     async def read(self) -> bytes:
@@ -161,7 +156,7 @@ class RaftStream:
         While ``consume`` returns True, it may get further data without waking this task. Errors are those
         of :meth:`read` and of ``consume``.
         """
-        is_direct = self._stop_reading and self._negotiation is None and not self._early
+        is_direct = not self._is_stock and self._negotiation is None and not self._early
         if is_direct and await self._muxed.pass_on(consume):
             return True
         if data := await self.read():
@@ -222,7 +217,7 @@ class RaftStream:
 
         Do not call this during :meth:`write`. It always returns False with py-libp2p's own muxer.
         """
-        return self._write_nowait is not None and self._write_nowait(data)
+        return not self._is_stock and self._muxed.write_nowait(data)
 
     async def reset(self) -> None:
         """Close both sides of the stream immediately. The peer may lose data that it has not read.
@@ -242,8 +237,8 @@ class RaftStream:
         py-libp2p's own muxer does not discard the data (fault 18).
         """
         self._is_closed = True
-        if self._stop_reading is not None:
-            self._stop_reading()
+        if not self._is_stock:
+            self._muxed.stop_reading()
         await _close(self._stream.close, self.peer, shield=not self._is_stock)
 
 
@@ -450,7 +445,7 @@ class HostAdapter:
         usable = [each for each in reversed(connections) if not isinstance(each.muxed_conn, Mplex)]
         if not usable:
             raise PeerUnreachable(f"the peer connected with mplex, and {NO_MPLEX}")
-        connection = min(usable, key=_is_relayed)
+        connection = min(usable, key=is_relayed)
         opened: INetStream | IMuxedStream
         with _boundary_of(peer):
             if _is_stock(connection.muxed_conn):
@@ -464,7 +459,7 @@ class HostAdapter:
         peer_id = _peer_id(peer)
         for connection in self._connections(peer):
             muxed_conn = connection.muxed_conn
-            if not getattr(muxed_conn, "has_lazy_streams", False) or muxed_conn.is_closed:
+            if _is_stock(muxed_conn) or muxed_conn.is_closed:
                 continue
             if not self._host.get_peerstore().supports_protocols(peer_id, [protocol]):
                 return None
@@ -485,7 +480,7 @@ class HostAdapter:
 
     def can_ping(self, peer: ServerID) -> bool:
         """Tell whether all connections to ``peer`` have a muxer that can ping."""
-        return all(hasattr(c.muxed_conn, "shows_life") for c in self._connections(peer))
+        return not any(_is_stock(each.muxed_conn) for each in self._connections(peer))
 
     async def close_dead_connections(self, peer: ServerID, within_s: float) -> bool:
         """Ping ``peer`` on each connection, and close the connections without a response.
@@ -511,7 +506,7 @@ class HostAdapter:
 
     def _connections(self, peer: ServerID) -> list[INetConn]:
         """Return the connections to ``peer``, with those through a relay last."""
-        return sorted(self.swarm.get_connections(_peer_id(peer)), key=_is_relayed)
+        return sorted(self.swarm.get_connections(_peer_id(peer)), key=is_relayed)
 
     async def _dial_by_host(
         self, peer: ServerID, timeout_s: float, addresses: Sequence[Multiaddr] = ()
@@ -585,7 +580,8 @@ def _is_stock(connection: IMuxedConn) -> bool:
     return not getattr(connection, "is_write_cancel_safe", False)
 
 
-def _is_relayed(connection: INetConn) -> bool:
+def is_relayed(connection: INetConn | IMuxedConn) -> bool:
+    """Tell whether ``connection`` passes through a relay."""
     return connection.get_connection_type() is ConnectionType.RELAYED
 
 

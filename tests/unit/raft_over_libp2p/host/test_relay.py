@@ -21,12 +21,17 @@ from raft_over_libp2p.host.circuit_wire import (
     encode,
     receive,
 )
-from raft_over_libp2p.host.connections import direct_connection, is_relayed, open_connections
+from raft_over_libp2p.host.connections import direct_connection, open_connections
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.host.host import open_swarm
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.transport.priority import Priority
-from raft_over_libp2p.transport.streams import HostAdapter, PeerUnreachable, StreamBroken
+from raft_over_libp2p.transport.streams import (
+    HostAdapter,
+    PeerUnreachable,
+    StreamBroken,
+    is_relayed,
+)
 from tests.support.long_cases import first_in_ci
 from tests.support.waiting import eventually
 
