@@ -50,7 +50,6 @@ class _Page:
     """A verified page. Leaves have ``values`` and ``flags``, branches have ``children``."""
 
     page_id: int
-    place: int
     keys: Sequence[bytes]
     children: Sequence[int] = ()
     values: Sequence[bytes] = ()
@@ -111,55 +110,53 @@ class BoltFile:
         place = page_id * size
         data = self._file.pread(size, place)
         if len(data) < size:
-            self._refuse(page_id, place, "the file ends within it")
+            self._refuse(page_id, "the file ends within it")
         stored_id, _, _, overflow = PAGE_HEADER.unpack_from(data)
         if stored_id != page_id:
-            self._refuse(page_id, place, f"its header says it is page {stored_id}")
+            self._refuse(page_id, f"its header says it is page {stored_id}")
         if overflow:
             total = (overflow + 1) * size
             if page_id + overflow >= self.meta.high_water:
-                self._refuse(page_id, place, f"its {overflow + 1} pages extend beyond the last one")
+                self._refuse(page_id, f"its {overflow + 1} pages extend beyond the last one")
             if total > MAX_PAGE_BYTES:
-                self._refuse(page_id, place, f"it has {total} bytes, more than {MAX_PAGE_BYTES}")
+                self._refuse(page_id, f"it has {total} bytes, more than {MAX_PAGE_BYTES}")
             data += self._file.pread(total - size, place + size)
-        return self._parse(page_id, place, data)
+        return self._parse(page_id, data)
 
-    def _parse(self, page_id: int, place: int, data: bytes) -> _Page:
+    def _parse(self, page_id: int, data: bytes) -> _Page:
         """Parse and verify ``data``, a page of the file or of an inline bucket."""
         if len(data) < PAGE_HEADER.size:
-            self._refuse(page_id, place, f"it has only {len(data)} bytes")
+            self._refuse(page_id, f"it has only {len(data)} bytes")
         _, kind, count, _ = PAGE_HEADER.unpack_from(data)
         if kind == BRANCH_PAGE:
-            page = self._parse_branch(page_id, place, data, count)
+            page = self._parse_branch(page_id, data, count)
         elif kind == LEAF_PAGE:
-            page = self._parse_leaf(page_id, place, data, count)
+            page = self._parse_leaf(page_id, data, count)
         else:
-            self._refuse(page_id, place, f"its kind is {kind:#x}, neither branch nor leaf")
+            self._refuse(page_id, f"its kind is {kind:#x}, neither branch nor leaf")
         keys = page.keys
         if any(after <= before for before, after in pairwise(keys)):
-            self._refuse(page_id, place, "its keys do not ascend")
+            self._refuse(page_id, "its keys do not ascend")
         return page
 
-    def _parse_branch(self, page_id: int, place: int, data: bytes, count: int) -> _Page:
+    def _parse_branch(self, page_id: int, data: bytes, count: int) -> _Page:
         first_content = PAGE_HEADER.size + count * BRANCH_ELEMENT.size
         if not count or first_content > len(data):
-            self._refuse(
-                page_id, place, f"it is a branch with an invalid number of children: {count}"
-            )
+            self._refuse(page_id, f"it is a branch with an invalid number of children: {count}")
         keys, children = [], []
         for at in range(PAGE_HEADER.size, first_content, BRANCH_ELEMENT.size):
             position, key_size, child = BRANCH_ELEMENT.unpack_from(data, at)
             start = at + position
             if start < first_content or start + key_size > len(data):
-                self._refuse(page_id, place, "a key is outside the page")
+                self._refuse(page_id, "a key is outside the page")
             keys.append(data[start : start + key_size])
             children.append(child)
-        return _Page(page_id, place, keys, children, is_leaf=False)
+        return _Page(page_id, keys, children, is_leaf=False)
 
-    def _parse_leaf(self, page_id: int, place: int, data: bytes, count: int) -> _Page:
+    def _parse_leaf(self, page_id: int, data: bytes, count: int) -> _Page:
         first_content = PAGE_HEADER.size + count * LEAF_ELEMENT.size
         if first_content > len(data):
-            self._refuse(page_id, place, f"it is a leaf with an invalid number of keys: {count}")
+            self._refuse(page_id, f"it is a leaf with an invalid number of keys: {count}")
         keys, values, kinds = [], [], []
         for at in range(PAGE_HEADER.size, first_content, LEAF_ELEMENT.size):
             flags, position, key_size, value_size = LEAF_ELEMENT.unpack_from(data, at)
@@ -167,16 +164,16 @@ class BoltFile:
             middle = start + key_size
             end = middle + value_size
             if start < first_content or end > len(data):
-                self._refuse(page_id, place, "a key or value is outside the page")
+                self._refuse(page_id, "a key or value is outside the page")
             if flags & ~_IS_BUCKET:
-                self._refuse(page_id, place, f"a key has unknown flags {flags:#x}")
+                self._refuse(page_id, f"a key has unknown flags {flags:#x}")
             keys.append(data[start:middle])
             values.append(data[middle:end])
             kinds.append(flags)
-        return _Page(page_id, place, keys, (), values, kinds)
+        return _Page(page_id, keys, (), values, kinds)
 
-    def _refuse(self, page_id: int, place: int, why: str) -> NoReturn:
-        raise CorruptLog(self.path, place, f"page {page_id}: {why}")
+    def _refuse(self, page_id: int, why: str) -> NoReturn:
+        raise CorruptLog(self.path, page_id * self.meta.page_size, f"page {page_id}: {why}")
 
 
 class BoltBucket:
@@ -256,7 +253,7 @@ class BoltBucket:
         root, _ = BUCKET.unpack_from(value)
         inline = None
         if root == 0:
-            inline = self._file._parse(page.page_id, page.place, value[BUCKET.size :])  # noqa: SLF001 - one reader
+            inline = self._file._parse(page.page_id, value[BUCKET.size :])  # noqa: SLF001 - one reader
             if not inline.is_leaf:
                 self._refuse(page, "an inline bucket is not a leaf")
         return BoltBucket(self._file, root, inline)
@@ -297,7 +294,7 @@ class BoltBucket:
         return page
 
     def _refuse(self, page: _Page, why: str) -> NoReturn:
-        self._file._refuse(page.page_id, page.place, why)  # noqa: SLF001 - one reader
+        self._file._refuse(page.page_id, why)  # noqa: SLF001 - one reader
 
 
 def _child_at(keys: Sequence[bytes], key: bytes) -> int:

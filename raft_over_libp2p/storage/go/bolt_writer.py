@@ -7,6 +7,7 @@ when it next writes to them.
 """
 
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from typing import Final
 
 from raft_over_libp2p.errors import LocalProtocolError
@@ -52,8 +53,7 @@ def write_bolt_file(
         DiskFull, DurabilityLost: the file is incomplete; remove it.
 
     """
-    file = fs.open_file(path, create=True)
-    try:
+    with closing(fs.open_file(path, create=True)) as file:
         pages = _Pages(file, page_size)
         roots = {name: _write_tree(pages, items) for name, items in buckets.items()}
         top = [(name, BUCKET.pack(root, 0)) for name, root in sorted(roots.items())]
@@ -72,8 +72,6 @@ def write_bolt_file(
             data = encode_meta(meta, page_id).ljust(page_size, b"\0")
             file.pwrite(data, page_id * page_size)
         file.fdatasync()
-    finally:
-        file.close()
 
 
 class _Pages:

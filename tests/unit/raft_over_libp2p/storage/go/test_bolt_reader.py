@@ -142,7 +142,7 @@ class TestTrees:
             assert bucket is not None
             items = bucket.items()
             next(items)
-            assert 3 == items.gi_frame.f_locals["page"].place // PAGE  # type: ignore[attr-defined]
+            assert 3 == items.gi_frame.f_locals["page"].page_id  # type: ignore[attr-defined]
 
 
 class TestMetaPages:
