@@ -68,10 +68,7 @@ class Observer:
         return self
 
     async def __anext__(self) -> Observed:
-        try:
-            return await self._receive.receive()
-        except trio.EndOfChannel:
-            raise StopAsyncIteration from None
+        return await anext(self._receive)
 
 
 def peer_changes(before: Configuration, after: Configuration) -> list[PeerChanged]:
