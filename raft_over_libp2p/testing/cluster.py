@@ -35,6 +35,7 @@ from raft_over_libp2p.raft.state_machine import OpCodec, StateMachine
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster, has_existing_state
 from raft_over_libp2p.storage.cluster_store import FOUNDER
 from raft_over_libp2p.storage.memory import MemoryStores
+from raft_over_libp2p.transport.boundary import causes_of
 from raft_over_libp2p.transport.memory import MemoryNetwork
 from raft_over_libp2p.transport.timing import TransportTiming
 from raft_over_libp2p.types import NO_INDEX, Configuration, Index, ServerID
@@ -343,9 +344,7 @@ class MemoryCluster[Op, Machine: StateMachine[Any, Any, Any]]:
 
 def _innermost(group: BaseExceptionGroup[BaseException]) -> Exception:
     """Return the first error in ``group`` that is not a group itself."""
-    error: BaseException = group
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
+    error = causes_of(group)[0]
     return error if isinstance(error, Exception) else LocalProtocolError(repr(error))
 
 
