@@ -2,8 +2,9 @@
 
 import pytest
 
+from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.ownership.adoption import CannotAdopt
-from pinstate.pin import Pin
+from pinstate.pin import Pin, PinMode
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.kubo.model import KuboPin
 from tests.support.node.healing_rig import ROOT
@@ -103,3 +104,52 @@ async def test_adoption_is_refused_while_the_copy_is_being_unpinned(
 
         with pytest.raises(ProposalRefused, match="busy"):
             await adopt(peer, pin("a"))
+
+
+@pytest.mark.parametrize("is_adopted", [False, True], ids=["own", "adopted"])
+async def test_direct_pin_stays_the_clusters_when_it_becomes_recursive(
+    tmp_path, autojump_clock, is_adopted
+) -> None:
+    async with running(tmp_path) as peer:
+        if is_adopted:
+            peer.ipfs.pins[A] = KuboPin("direct", "mine")
+            await adopt(peer, DIRECT)
+        else:
+            peer.consensus.pin(DIRECT)
+        await settle()
+        name = peer.ipfs.pins[A].name
+
+        peer.consensus.pin(pin("a"))
+        await settle()
+        assert ({A: PinMode.RECURSIVE}, {A: name}) == (peer.ipfs.pinned, peer.ipfs.names)
+
+        peer.consensus.unpin(pin("a"))
+        await settle()
+        assert not peer.ipfs.pins
+
+
+async def test_pin_that_this_peer_named_earlier_gets_its_present_name(
+    tmp_path, autojump_clock
+) -> None:
+    async with running(tmp_path, DIRECT) as peer:
+        await settle()
+        name = peer.ipfs.pins[A].name
+        peer.ipfs.pins[A] = KuboPin("direct", f"{NAME_PREFIX}{OTHER}")
+
+        peer.consensus.pin(pin("a"))
+        await settle()
+
+        assert ({A: PinMode.RECURSIVE}, {A: name}) == (peer.ipfs.pinned, peer.ipfs.names)
+
+
+async def test_update_of_an_operators_pin_gets_this_peers_name(tmp_path, autojump_clock) -> None:
+    async with running(tmp_path) as peer:
+        peer.ipfs.pins[B] = KuboPin("recursive", "mine")
+        peer.consensus.pin(pin("a", pin_update=B))
+        await settle()
+        assert A in peer.ipfs.pins
+
+        peer.consensus.unpin(pin("a"))
+        await settle()
+
+        assert {B} == peer.ipfs.pins.keys()

@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from node.errors import IPFSError
+from node.pinlist.owner_mark import NAME_PREFIX
 from node.tracker.interface import TrackerStatus
 from node.tracker.ownership.pin_record import PinRecord
 from node.tracker.ownership.verdicts import UNRECORDED, Verdict
@@ -29,6 +30,7 @@ from tests.support.node.healing_rig import (
     daemon_of,
     managed_holder,
 )
+from tests.support.node.tracker_rig import OWN
 from tests.support.waiting import eventually
 
 SYNC_S = 5
@@ -123,6 +125,41 @@ async def test_damage_is_reported_although_the_record_lacks_the_pin(
         await own.tracker.tables.record.remove(ROOT)
 
         assert (await own.tracker.status(ROOT)).error.startswith(DAMAGED)
+
+
+async def test_damage_is_reported_after_kubo_has_lost_the_pin(
+    tmp_path: Path, autojump_clock
+) -> None:
+    kubo = ManagedKubo(0)
+    async with managed_holder(tmp_path, kubo) as own:
+        await own.until(PINNED)
+        del kubo.blocks[LEAVES[0]]
+        await own.verify(heals=False)
+
+        del kubo.pins[ROOT]
+
+        assert (await own.tracker.status(ROOT)).error.startswith(DAMAGED)
+
+
+async def test_snapshot_ends_the_state_newly_pinned(tmp_path: Path, autojump_clock) -> None:
+    async with managed_holder(tmp_path, ManagedKubo(0)) as own:
+        await own.until(PINNED)
+        assert own.tracker.is_newly_pinned(ROOT)
+
+        own.consensus.apply(None)  # The snapshot may contain a later write of the pin.
+
+        assert not own.tracker.is_newly_pinned(ROOT)
+
+
+async def test_leftover_that_is_found_by_its_name_is_unverified(
+    tmp_path: Path, autojump_clock
+) -> None:
+    kubo = ManagedKubo(0)
+    kubo.pins[ROOT] = KuboPin("recursive", f"{NAME_PREFIX}{OWN}")
+    async with managed_holder(tmp_path, kubo, pins=()) as own:
+        await eventually(lambda: own.tracker.owned_pins.is_recorded(ROOT))
+
+        assert Verdict.UNVERIFIED == own.tracker.verdicts.of(ROOT).verdict
 
 
 async def test_copy_does_not_count_while_the_record_cannot_be_read(
