@@ -135,9 +135,11 @@ class Statuses:
 
     def _with_verdict(self, info: PinInfo, copy: CopyState | None) -> PinInfo:
         """Return ``info``, with another status if the copy does not count."""
-        if copy is None or copy.since is None or self._share.wanted(info.cid) is None:
+        if copy is None or copy.since is None:
             return info
-        if copy.verdict is Verdict.DAMAGED or info.status == TrackerStatus.PINNED:
+        # The damage of a copy that this peer need not store is no error of its pin.
+        has_failed = copy.verdict is Verdict.DAMAGED and self._share.wanted(info.cid)
+        if has_failed or info.status == TrackerStatus.PINNED:
             status = TrackerStatus.PIN_ERROR if copy.error else TrackerStatus.PINNING
             return replace(info, status=status, error=copy.error, since=copy.since)
         return info

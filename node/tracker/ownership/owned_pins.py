@@ -2,7 +2,7 @@
 
 Invariants:
 
-1. Each pin is made through ``Verdicts.make_pins``, which records it before Kubo is called.
+1. Each new pin is made through ``Verdicts.make_pins``, which records it before Kubo is called.
 2. A pin is the cluster's only if it is recorded, and still has the name and mode that it was given or
    adopted with. ``ipfs pin add`` replaces the name, so the pin is then the operator's.
 3. One task at a time works on a CID, and it never pins what is pinned already. Kubo removes the old pin
@@ -147,11 +147,14 @@ class OwnedPins:
     ) -> None:
         """Pin content that Kubo does not pin, or pins only directly as ``held``."""
         update = pin.pin_update if held is None else None
-        # The new pin inherits the old one's name, and so would look like the operator's.
-        if update:
-            old = await self._ipfs.held(update)
-            update = update if old and old.name in {self._pin_name, None} else None
         name = self._name_for(pin.cid, held)
+
+        async def is_update() -> bool:
+            nonlocal update
+            old = await self._ipfs.held(update) if update else None
+            # The new pin inherits the old one's name. With the operator's name, nobody would unpin it.
+            update = update if old and old.name in {self._pin_name, None} else None
+            return bool(update)
 
         async def record(cids: Sequence[bytes]) -> Sequence[bytes]:
             await self._claim(pin.cid, self.histories.mode_of(pin), held)
@@ -174,7 +177,7 @@ class OwnedPins:
             record,
             call_kubo,
             is_direct=not pin.max_depth,
-            is_update=bool(update),
+            is_update=is_update,
             replaces_direct=held is not None,
         )
         if held:
@@ -263,7 +266,7 @@ class OwnedPins:
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> None:
         """Record a pin that is about to be made, with the owner that :meth:`_name_for` gives it.
 
-        With ``held``, nothing is awaited between the two calls, so both see the same entry.
+        With ``held``, nothing is awaited between ``_name_for`` and this method, so both see the same entry.
         """
         entry, is_upload = self._record.get(cid) if held else None, cid in self.holds.running
         if held and not _is_ours(entry, held):
@@ -331,7 +334,8 @@ class OwnedPins:
             # So this peer keeps its record of the pin, and unpins it again after that restart.
             raise IPFSError(_UNTIL_RESTART, Cause.NO_SPACE | Cause.JOURNAL_FAILED)
         ours = [entry.cid for entry, held in pins if held and _is_ours(entry, held)]
-        # A move is a write. So a copy that is still newly pinned was only kept for an upload's holders.
+        # The write of a move ends the state newly pinned. A copy that is still in that state was
+        # therefore not moved, but only kept for the holders of an upload.
         are_uploads = is_moved and all(self.verdicts.is_newly_pinned(e.cid) for e, _ in pins)
         hint = GarbageHint.PASSED_UPLOAD if are_uploads else GarbageHint.UNPIN
         # A pin that was never finished leaves garbage, too, although Kubo has no pin to remove.
@@ -468,7 +472,7 @@ class OwnedPins:
             async with self._lock(cid):
                 held, entry = await self._ipfs.held(cid), self._record.get(cid)
                 if entry and self._is_leftover(entry) and (held is None or _is_ours(entry, held)):
-                    # A cancelled unpin could remove the next pin.
+                    # Kubo may still run a cancelled unpin, and so remove a later pin of this CID.
                     with trio.CancelScope(shield=True):
                         with trio.move_on_after(limits.IPFS_ANSWER_S):
                             await self._remove([(entry, held)])

@@ -161,7 +161,8 @@ class PinsetHistories:
         for pin in joining:
             self._holds.in_doubt_until.pop(pin.cid, None)
             if not (entries[pin.cid].is_current or pin.cid in self._pinset()):
-                # A removal during the write has found a leftover. Without a review, nobody would unpin it.
+                # The pin was removed while its entry was written. The tracker then still saw a leftover,
+                # and planned no unpin.
                 self._review(pin.cid)
 
     async def _join(self, pins: list[Pin]) -> None:

@@ -15,9 +15,9 @@ class UploadHolds:
     running: Counter[bytes] = field(default_factory=Counter)
     """The number of uploads of each CID."""
     in_doubt_until: dict[bytes, float] = field(default_factory=dict)
-    """How long the pin waits for a commit whose outcome is unknown."""
+    """Until when the pin waits for a commit whose outcome is unknown."""
     earlier_until: float = 0
-    """How long the pins of uploads from before the start wait for their commits."""
+    """Until when the pins of uploads from before the start wait for their commits."""
 
     def keeps(self, cid: bytes, entry: Entry | None) -> bool:
         """Tell whether an upload needs the pin of ``cid``, which has ``entry`` in the record."""

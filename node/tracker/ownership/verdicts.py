@@ -43,49 +43,50 @@ class CopyState(NamedTuple):
 
     verdict: Verdict
     since: int | None = None
-    """When the copy got its mark, in nanoseconds since 1970. None if it has no mark."""
+    """When the copy got its mark, in nanoseconds since 1970. None if no mark has caused the verdict."""
     error: str = ""
     """The damage, or why the latest verification has failed."""
 
 
 _COUNTS: Final = CopyState(Verdict.COUNTS)
 UNRECORDED: Final = CopyState(Verdict.UNVERIFIED)
-"""This copy has no mark yet. Nothing verifies it until :meth:`Verdicts.mark_unrecorded` has run."""
+"""The record does not know this copy. Nothing verifies it until :meth:`Verdicts.mark_unrecorded` has run."""
 
 
 @dataclass(eq=False, repr=False)
 class Verdicts:
     """The states of this peer's copies. Methods raise ``StorageError``.
 
-    ============  ==========  =========================================  ===========================
-    State         Verdict     Entered when                               Left when
-    ============  ==========  =========================================  ===========================
-    pending       (no copy)   this run records a pin that Kubo lacks     Kubo has made the pin
-    unsynced *    UNVERIFIED  Kubo is about to make the pin              Kubo has made the pin, and
-                                                                         its blocks are synced
-    newly pinned  COUNTS      Kubo has found each block for a new pin    the pinset gets a write of
-                                                                         the pin, or Kubo stops
+    The first row that applies gives the verdict:
+
+    ============  ==========  ======================================  =================================
+    State         Verdict     Begins when                             Ends when
+    ============  ==========  ======================================  =================================
+    damaged       DAMAGED     a check finds a faulty block            a verification finds no fault;
+                                                                      an unpin makes it unverified
+    unrecorded *  UNVERIFIED  Kubo has a pin that the record lacks,   ``mark_unrecorded`` makes it
+                              or knows only as a direct pin           unverified
+    unverified    UNVERIFIED  Kubo has lost the pin, or makes it by   a verification finds no fault
+                              ``pin/update``; the record was damaged
+    unsynced *    UNVERIFIED  Kubo is about to make the pin           an attempt succeeds, and its
+                                                                      blocks are synced; a restart of
+                                                                      the peer makes it unverified
+    newly pinned  COUNTS      Kubo has found each block of a new pin  the pin is written again; Kubo
+                                                                      stops; this peer misses writes
     stored        COUNTS      no other row applies
-    unrecorded *  UNVERIFIED  Kubo has a pin that the record lacks,      the copy gets a mark, and
-                              or has only as a direct pin                so becomes unverified
-    unverified    UNVERIFIED  Kubo has lost the pin, or makes it by      a verification reads all
-                              ``pin/update``; an unsynced pin has        blocks
-                              failed; the record was damaged
-    damaged       DAMAGED     a verification finds a faulty block        a verification finds none;
-                                                                         an unpin leaves the mark of
-                                                                         an unverified copy
-    ============  ==========  =========================================  ===========================
+    ============  ==========  ======================================  =================================
 
     Only a managed Kubo has the states with a star. It syncs its list of pins before this peer syncs the
     blocks (``node.kubo.durability``), so after a power failure it can list a pin whose blocks are lost.
+    Damaged, unverified and unsynced copies have a *mark* in the record (``damage_marks``).
 
     Before another member relies on a *stored* copy alone, it asks for a verification. A *newly pinned*
-    copy needs none. Invariants:
+    copy needs none. A pin is *pending* from its first entry in this run until Kubo has it. Invariants:
 
-    1. A recorded pin that Kubo lacks was lost, unless it is pending. Its new pin must be verified,
-       because Kubo does not check the hashes of the blocks that it still has.
-    2. Only the sync after a pin, or a verification, removes the mark of an unsynced pin. So the mark
-       outlasts a failed call, a cancellation and a kill.
+    1. A recorded pin that Kubo lacks was lost, unless it is pending. It is marked before anything else can
+       fail, because Kubo does not check the hashes of its remaining blocks when anybody pins it again.
+    2. While Kubo may have an unsynced pin, only a sync after that pin, or a verification, removes its mark.
+       So the mark outlasts a failed call, a cancellation and a kill.
     3. That mark is synced, and with it the pin's entry, which was written before. Otherwise a power failure
        could leave an incomplete pin that nobody removes, and Kubo could never collect garbage again.
     4. An unrecorded pin gets its mark before it gets an entry. The operator may have made the pin just
@@ -93,7 +94,7 @@ class Verdicts:
     5. A direct pin shows only that its root is durable, but an upload or the operator can make Kubo's pin
        recursive. So the CID enters the table ``root_only`` before a direct pin or its verification removes
        a mark. The row leaves only after the recursive pin has a mark of its own.
-    6. If a collection in memory loses a CID, the only consequence is a further verification.
+    6. This peer may forget at any time that a pin is pending or newly pinned. That only adds a verification.
     """
 
     _ipfs: IPFSDaemon
@@ -152,7 +153,10 @@ class Verdicts:
         return cid in self._new_pins
 
     def is_recursive(self, cid: bytes) -> bool:
-        """Tell whether the copy of ``cid`` must cover more than its root. That of an upload must."""
+        """Tell whether the copy of ``cid`` must cover more than its root.
+
+        A CID outside the pinset belongs to an upload, whose pin is always recursive.
+        """
         pin = self._share.state.get(cid)
         return pin is None or bool(pin.max_depth) or self._ipfs.is_store
 
@@ -165,25 +169,25 @@ class Verdicts:
         call_kubo: Step,
         *,
         is_direct: bool = False,
-        is_update: bool = False,
+        is_update: Callable[[], Awaitable[bool]] | None = None,
         replaces_direct: bool = False,
     ) -> None:
         """Pin a page of CIDs, in an order in which no failure lets an incomplete copy count.
 
         Args:
-            cids: the CIDs, whose locks the caller holds. Kubo has no pins of them.
+            cids: the CIDs, whose locks the caller holds. Kubo has no recursive pins of them.
             record: writes their entries.
             call_kubo: has Kubo pin the recorded CIDs, and returns after their blocks are synced.
             is_direct: whether the new pins are direct.
-            is_update: whether Kubo makes them by ``pin/update``, which reads only the blocks that differ.
-            replaces_direct: whether Kubo has direct pins of them after all, which become recursive.
+            is_update: asks whether Kubo will use ``pin/update``, which reads only the blocks that differ.
+            replaces_direct: whether Kubo has direct pins of them, which become recursive.
 
         """
         # If an earlier write were noted after the pin, the pin would not count as newly pinned.
         self._share.catch_up()
         if not replaces_direct:
             await self._note_absent(cids)
-        if is_update and not self._ipfs.is_store:
+        if is_update and await is_update() and not self._ipfs.is_store:
             await self._marks.mark_unverified(cids)
         if is_direct:
             await self._note_root_only(cids)
@@ -194,7 +198,8 @@ class Verdicts:
         cids = await call_kubo(cids)
         for cid in cids:
             self.forget_new_pin(cid)
-            if not replaces_direct:  # Kubo does not read the root again, so that block may be gone.
+            # When Kubo makes a direct pin recursive, it does not read the root, which may be gone.
+            if not replaces_direct:
                 self._new_pins[cid] = None
             self.changed.send(cid)
         while len(self._new_pins) > _MAX_NEW_PINS:
@@ -259,7 +264,8 @@ class Verdicts:
     async def restore_marks(self) -> None:
         """Mark every copy as unverified if a damaged record was replaced, because any may have had a mark.
 
-        Call this in sync with a leader. An older pinset may lack a damaged copy that Kubo does not list.
+        Call this in sync with a leader. Kubo may have no pin of a damaged copy, and that copy would get no
+        mark if the pinset lacked it, too.
         """
         if not (self._tables.record.has_lost_marks and self._ipfs.is_configured):
             return

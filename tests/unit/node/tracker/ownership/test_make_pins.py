@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -117,9 +118,20 @@ async def test_lost_pin_is_unverified_when_it_is_made_again(tmp_path, found_by, 
 @pytest.mark.parametrize(("is_store", "verdict"), [(False, UNVERIFIED), (True, COUNTS)])
 async def test_update_on_kubo_must_be_verified(tmp_path, is_store, verdict) -> None:
     async with opened(tmp_path, is_store=is_store) as copies:
-        await copies.make(is_update=True)
+        await copies.make(is_update=AsyncMock(return_value=True))
 
         assert verdict == copies.verdict
+
+
+async def test_lost_pin_is_marked_although_the_question_before_its_update_fails(tmp_path) -> None:
+    async with opened(tmp_path) as copies:
+        await copies.make()
+
+        await copies.make(
+            is_update=AsyncMock(side_effect=IPFSError("a denylist names the old pin"))
+        )
+
+        assert UNVERIFIED == copies.verdict
 
 
 @pytest.mark.parametrize("verdict", [UNVERIFIED, DAMAGED])

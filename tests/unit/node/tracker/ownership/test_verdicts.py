@@ -30,7 +30,7 @@ from tests.support.node.healing_rig import (
     daemon_of,
     managed_holder,
 )
-from tests.support.node.tracker_rig import OWN
+from tests.support.node.tracker_rig import OWN, on_other_peer
 from tests.support.waiting import eventually
 
 SYNC_S = 5
@@ -139,6 +139,26 @@ async def test_damage_is_reported_after_kubo_has_lost_the_pin(
         del kubo.pins[ROOT]
 
         assert (await own.tracker.status(ROOT)).error.startswith(DAMAGED)
+
+
+async def test_damaged_copy_is_not_pinned_if_its_pin_moves_during_the_question(
+    tmp_path: Path, autojump_clock
+) -> None:
+    async def move_meanwhile(request):
+        own.consensus.pin(on_other_peer(PIN))
+        await trio.sleep(0.2)
+        async for answer in kubo.answer("pin/ls", request):
+            yield answer
+
+    kubo = ManagedKubo(0)
+    async with managed_holder(tmp_path, kubo) as own:
+        await own.until(PINNED)
+        del kubo.blocks[LEAVES[0]]
+        await own.verify(heals=False)
+        await own.tracker.tables.record.remove(ROOT)  # Without an entry, the move plans no unpin.
+        kubo.script("pin/ls", move_meanwhile)
+
+        assert PINNED != (await own.tracker.status(ROOT)).status
 
 
 async def test_snapshot_ends_the_state_newly_pinned(tmp_path: Path, autojump_clock) -> None:
