@@ -9,18 +9,18 @@ tiny          up to 16 blocks and 512 KiB   no       This peer pushes all of the
                                                      uploads share. The holder may pin them early.
 small         below 1024 blocks and 2 MiB   no       The holder tells which it lacks, and this peer
                                                      pushes those from memory.
-large, with   any other                     yes      As for small content, but this peer reads them
-small blocks                                         from Kubo, once for all holders.
 large, with   its first 64 blocks have      yes      The holder's Kubo fetches them from this peer's
 large blocks  2 MiB or more                          Kubo, after the commit.
+large, with   any other                     yes      As for small content, but this peer reads them
+small blocks                                         from Kubo, once for all holders.
 ============  ============================  =======  ==================================================
 
 A push travels over the cluster's connections (``IPFSConnector.BlockStream``), so the Kubos need not reach
 each other. Bitswap is faster only for large blocks. Those are pushed, too, if the two Kubos are not
 connected, if no pin follows, or if the holder has so little room that other content might take it first.
 
-A managed Kubo refuses an offer that does not fit. The refusal of a holder with a damaged copy does not
-count, because a full member still heals.
+Content is offered only if a pin follows. A managed Kubo refuses an offer that does not fit. The refusal of a
+holder with a damaged copy does not count, because a full member still heals.
 
 A holder does not hash the blocks that it has already. If it loses one before its pin, ``confirmation`` has
 all blocks sent again. A holder with a store of its own may take no blocks, and fetches them after the commit.
