@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Awaitable, Generator
 
 
 def run_now[T](awaitable: Awaitable[T]) -> T:
-    """Return the result of a coroutine that never suspends, because its transport blocks."""
+    """Run a coroutine without an event loop. It may block, but raises ``RuntimeError`` if it suspends."""
     try:
         next(awaitable.__await__())
     except StopIteration as end:

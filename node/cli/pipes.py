@@ -38,7 +38,7 @@ def guard_pipes(context: click.Context) -> None:
 
 
 def _guarded(stream: TextIO, *, ends_command: bool) -> TextIO:
-    # It is guarded, or a program has replaced it.
+    # Any other stream has a guard already, or belongs to a program that has redirected the output.
     if stream not in (
         sys.__stdout__,
         sys.__stderr__,

@@ -175,7 +175,7 @@ class Daemons:
         return value
 
     async def find[T](self, call: Call, parse: Callable[[Any], T]) -> T | None:
-        """Do as :meth:`fetch`, but return None for a 404: the daemon lacks the item or the route."""
+        """Return the parsed response to ``call``, or None if the daemon answers with HTTP status 404."""
         try:
             return await self.fetch(call, parse)
         except ClusterError as error:

@@ -359,7 +359,7 @@ class Exchange(AsyncIterator[dict[str, Any]]):
                 self._parse()
                 self._check()
                 if self._is_complete:
-                    # on_message_complete appended a line end.
+                    # The last byte is not Kubo's: on_message_complete has appended a line end.
                     return bytes(memoryview(self._body)[:-1])
                 is_long = len(self._body) > _READ_BYTES
                 await self._receive(_LONG_READ_BYTES if is_long else _READ_BYTES)

@@ -391,7 +391,7 @@ def _check_digest(database: Database, check_cancelled: Callable[[], None]) -> No
     if not stored:
         digest = read_digest(database, check_cancelled)
         database.head = structs.replace(database.head, digest=digest)
-        # The next write stores it, too.
+        # A full disk is no error here, because the next write stores the digest, too.
         with (
             suppress(DiskFull),
             closing(Writer(database)) as writer,

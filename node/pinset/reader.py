@@ -86,7 +86,7 @@ class Pages[T](AsyncIterator[T]):
         return self._taken.popleft()
 
     def _take(self) -> None:
-        # On a slow disk, the caller gets each page at once.
+        # The deadline ends the read-ahead, so that a slow disk does not delay the first page.
         deadline = monotonic() + limits.MAX_HOLD_S
         for page in islice(self._pages, self._ahead):
             self._taken.append(page)

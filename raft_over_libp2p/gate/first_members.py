@@ -94,7 +94,7 @@ class FirstMembers:
         members, now = self._core_status().configuration.ids, trio.current_time()
         if self.ask_members is None or not is_first or peer not in members:
             return ""
-        # Votes wait for it, so it is brief and seldom.
+        # The vote waits for this question, so the question is rare, and has a short timeout.
         if now >= self._next_question.get(peer, now):
             self._next_question[peer] = now + _ASK_EVERY_S
             self._named.pop(peer, None)

@@ -219,7 +219,7 @@ class Gate:
                     return outcome.reason or "the peer did not answer the greeting"
             elif isinstance(outcome.response, Greeting):
                 self._hear(peer, outcome.response)
-        # A starting peer may have greeted us since.
+        # A starting peer may have greeted us during the call, and that greeting must stay.
         if self._standing.greetings.get(peer) is before:
             self._hear(peer, None)
         return ""
@@ -248,7 +248,7 @@ class Gate:
                 await self._news.wait()
             if self._has_greeted_stranger:
                 self._has_greeted_stranger = False
-                # Closes the idle streams to other peers.
+                # This makes the transport close its idle streams to peers that are no members.
                 self._transport.set_members(self._members)
 
 

@@ -38,7 +38,7 @@ class SnapshotBody:
             paused_at = trio.current_time()
             if not self._left_bytes or not await snapshot.drain():
                 return
-            # The peer is not to blame for that time.
+            # The wait for our own consumer must not count against the sender's timeout.
             self._began += trio.current_time() - paused_at
             self.surplus = await self._read(self._size_bytes - self._left_bytes + 1, self._began)
             if not self.surplus:

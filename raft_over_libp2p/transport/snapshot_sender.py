@@ -148,7 +148,7 @@ class SnapshotSender:
         if self.bytes_total > SMALL_SNAPSHOT_BYTES:
             chunk = await run_in_thread(source.read, _READ_IN_THREAD_BYTES)
         else:
-            # Verifying it has put it into the page cache.
+            # A small snapshot is in the page cache since its verification, so its read needs no thread.
             chunk = source.read(SNAPSHOT_CHUNK_BYTES)
         if not 0 < len(chunk) <= self.bytes_total - self.bytes_sent:
             raise StorageError(

@@ -19,8 +19,9 @@ A push travels over the cluster's connections (``IPFSConnector.BlockStream``), s
 each other. Bitswap is faster only for large blocks. Those are pushed, too, if the two Kubos are not
 connected, if no pin follows, or if the holder has so little room that other content might take it first.
 
-Content is offered only if a pin follows. A managed Kubo refuses an offer that does not fit. The refusal of a
-holder with a damaged copy does not count, because a full member still heals.
+An *offer* tells a holder the size of the content before any block is sent. Content is offered only if a pin
+follows. A managed Kubo refuses an offer that does not fit. The refusal of a holder with a damaged copy does
+not count, because a full member still heals.
 
 A holder does not hash the blocks that it has already. If it loses one before its pin, ``confirmation`` has
 all blocks sent again. A holder with a store of its own may take no blocks, and fetches them after the commit.

@@ -152,7 +152,8 @@ class OwnedPins:
         async def is_update() -> bool:
             nonlocal update
             old = await self._ipfs.held(update) if update else None
-            # The new pin inherits the old one's name. With the operator's name, nobody would unpin it.
+            # ``pin/update`` copies the old pin's name. If that name were the operator's, this peer
+            # would take the new pin for the operator's, and would never remove it.
             update = update if old and old.name in {self._pin_name, None} else None
             return bool(update)
 
@@ -264,7 +265,7 @@ class OwnedPins:
         return self._pin_name if self._ipfs.tells_names else ""
 
     async def _claim(self, cid: bytes, mode: PinMode, held: HeldPin | None) -> None:
-        """Record a pin that is about to be made, with the owner that :meth:`_name_for` gives it.
+        """Record a pin that is about to be made, unless it replaces a direct pin of the operator.
 
         With ``held``, nothing is awaited between ``_name_for`` and this method, so both see the same entry.
         """

@@ -86,7 +86,7 @@ class Verdicts:
     1. A recorded pin that Kubo lacks was lost, unless it is pending. It is marked before anything else can
        fail, because Kubo does not check the hashes of its remaining blocks when anybody pins it again.
     2. While Kubo may have an unsynced pin, only a sync after that pin, or a verification, removes its mark.
-       So the mark outlasts a failed call, a cancellation and a kill.
+       So the copy does not count if the call to Kubo fails or is cancelled, or if this peer is killed.
     3. That mark is synced, and with it the pin's entry, which was written before. Otherwise a power failure
        could leave an incomplete pin that nobody removes, and Kubo could never collect garbage again.
     4. An unrecorded pin gets its mark before it gets an entry. The operator may have made the pin just
