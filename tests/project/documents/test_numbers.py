@@ -99,6 +99,8 @@ PAGES = {
                 supervisor.SILENCE_S,
             )
         ],
+    },
+    "docs/guide/space.md": {
         "Add a member, and rebalance": [number(balance.TOLERANCE, balance_advice._ADVISED_FROM)],
         "Room for a new copy": [seconds(reservations.IDLE_S)],
         "The limit and the floor of a managed Kubo": [
@@ -114,7 +116,7 @@ PAGES = {
             seconds(garbage_collection.GAP_S, pin_gate.UPLOADS_S, pin_gate.TURN_S)
         ],
         "The scrub": [seconds(_default_s("scrub_interval")), number(1 / (1 + scrub.REST_FACTOR))],
-        "Checks that kill the IPFS daemon": [
+        "Checks that kill Kubo": [
             number(doubts.MAX_DEATHS, of="times"),
             seconds(doubts._STOP_WITHOUT_SCRUB_S),
         ],

@@ -178,7 +178,7 @@ PAGES = {
             seconds(slow_disks.SLOW_S, slow_disks._RECOVERED_S),
             number(disk_pace.STALL_TIMEOUTS),
         ],
-        "A full IPFS daemon": [
+        "A full Kubo": [
             seconds(
                 disk_probe._REPEATS.longest_s,
                 disk_probe.PAUSES.first_s,

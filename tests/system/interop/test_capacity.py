@@ -1,4 +1,4 @@
-"""The story of docs/guide/storage.md, with real daemons and their managed Kubos."""
+"""The story of docs/guide/space.md, with real daemons and their managed Kubos."""
 
 import json
 import os

@@ -12,7 +12,8 @@ _PAGES = ("members.md", "pins.md", "access.md", "recover.md", "beside-go.md")
 _PROCEDURES_OF_OTHER_PAGES = {
     "deploy.md": {"Settings", "Wide networks"},
     "monitor.md": {"Status and web page"},
-    "storage.md": {"IPFS daemons that cannot reach each other", "Pins during a garbage collection"},
+    "storage.md": {"Kubos that cannot reach each other"},
+    "space.md": {"Pins during a garbage collection"},
     "troubleshooting.md": {"Different pinsets"},
     "upgrading.md": {"Restarting and upgrading"},
 }

@@ -129,7 +129,7 @@ def test_a_member_joins_a_leader_behind_nat_and_all_calls_pass_through_the_relay
     check_calls(cluster, one, two)
 
 
-@follows("Behind NAT", "IPFS daemons that cannot reach each other")
+@follows("Behind NAT", "Kubos that cannot reach each other")
 @pytest.mark.timeout(240, func_only=True)
 @pytest.mark.long
 def test_a_pair_is_unconnected_without_a_relay_and_relayed_while_the_secret_changes(
