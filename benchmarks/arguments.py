@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
+from benchmarks.pages import PUBLISHED
 from benchmarks.plan import QUICK, Part, Plan
 
 
@@ -19,7 +20,7 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
     by_name = {part.name: part for part in parts}
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks",
-        description="Without arguments, measures all parts and updates the documentation.",
+        description="Without arguments, measures the published parts and updates the documentation.",
         argument_default=argparse.SUPPRESS,
     )
     add = parser.add_argument
@@ -48,11 +49,11 @@ def parse_arguments(parts: Sequence[Part], argv: Sequence[str] | None) -> Argume
         parser.error("--rounds, --seconds, the sizes and --in-flight must be greater than 0")
     if "update_docs" in given and not _is_complete(plan):
         parser.error("--update-docs refuses --only, a single round, and other sizes")
-    return Arguments(
-        parts=[by_name[name] for name in given["parts"]] or [p for p in parts if not p.is_optional],
-        plan=plan,
-        updates_docs="update_docs" in given or (not given["parts"] and plan == Plan()),
-    )
+    updates_docs = "update_docs" in given or (not given["parts"] and plan == Plan())
+    if updates_docs and (unpublished := [n for n in given["parts"] if n not in PUBLISHED]):
+        parser.error(f"the documentation has no table of {unpublished[0]}; leave out --update-docs")
+    usual = [p for p in parts if (p.name in PUBLISHED if updates_docs else not p.is_optional)]
+    return Arguments([by_name[name] for name in given["parts"]] or usual, plan, updates_docs)
 
 
 def _is_complete(plan: Plan) -> bool:

@@ -20,7 +20,7 @@ def append_results(part: Part, plan: Plan, results: Results, about: Mapping[str,
         **about,
         "plan": asdict(plan),
         "failed_steps": [f"{series}, {m}: {why}" for (m, series), why in results.failures.items()],
-        "stuck_steps": sorted(f"{series}, {metric}" for metric, series in results.stuck),
+        "excused_steps": [f"{series}, {m}: {w}" for (m, series), w in results.excused.items()],
         "metrics": [asdict(metric) | {"values": v} for metric, v in results.values.items()],
     }
     plan.output.mkdir(parents=True, exist_ok=True)

@@ -10,7 +10,7 @@ from typing import Final
 
 from benchmarks.headlines import headlines
 from benchmarks.plan import Part
-from benchmarks.report import by_series, details, markdown, replace_section, side_by_side
+from benchmarks.report import Table, by_series, details, markdown, replace_section, side_by_side
 from benchmarks.results import Results
 
 MANUAL_PAGE: Final = Path("docs/reference/performance.md")
@@ -30,6 +30,18 @@ MANUAL_ROWS: Final = {
 }
 """For each part that the manual shows, a pattern for the titles of its rows there."""
 
+SET_UPS: Final = {
+    "until-held": "own Kubos",
+    "backlog": "dead pins",
+    "far": "50 ms apart",
+    "many": "12 members",
+    "embedding": "a dict",
+}
+"""These parts repeat the loads of others, so each of their titles begins with the set-up."""
+
+PUBLISHED: Final = MANUAL_ROWS.keys() | SET_UPS.keys() | {"verify", "read"}
+"""The parts that have tables in the pages. The other parts only help to judge a change."""
+
 
 def update_pages(project: Path, part: Part, results: Results, conditions: str) -> list[Path]:
     """Replace the sections of ``part``, and return the pages that were written."""
@@ -44,7 +56,11 @@ def update_pages(project: Path, part: Part, results: Results, conditions: str) -
         else by_series(results, rest),
         DETAILS_PAGE: details(results),
     }
-    shown = {page: [markdown(table)] for page, table in tables.items() if table.lines[1:]}
+    shown = {
+        page: [markdown(_with_set_up(table, part))]
+        for page, table in tables.items()
+        if table.lines[1:]
+    }
     if not part.beside:
         chart = f"![Bar charts of this part](images/bench-{part.name}.svg)"
         shown.setdefault(RESULTS_PAGE, []).insert(0, chart)
@@ -54,6 +70,14 @@ def update_pages(project: Path, part: Part, results: Results, conditions: str) -
         return [*shown]
     _write(project / FIRST_PAGE, "headlines", headlines((project / MANUAL_PAGE).read_text()))
     return [*shown, FIRST_PAGE]
+
+
+def _with_set_up(table: Table, part: Part) -> Table:
+    if not (set_up := SET_UPS.get(part.name)):
+        return table
+    header, *lines = table.lines
+    titled = ([title and f"{set_up}: {title}", *cells] for title, *cells in lines)
+    return Table(table.alignment, [header, *titled])
 
 
 def _write(page: Path, section: str, text: str) -> None:

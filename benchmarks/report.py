@@ -84,7 +84,7 @@ def side_by_side(results: Results, metrics: Iterable[Metric], beside: str = "") 
             cells[row.series] = f"{number(row.median)} ({_range(row)})".removesuffix(" ()")
             if row.ratio is not None and (metric, OURS) not in results.failures:
                 cells[f"Ratio to {row.series}"] = f"{number(row.ratio)}x"
-        cells |= {series: "stuck" for stuck, series in results.stuck if stuck == metric}
+        cells |= {series: word for (m, series), word in results.excused.items() if m == metric}
         cells |= {series: "failed" for failed, series in results.failures if failed == metric}
         lines.append(cells)
     first = ["Measurement", OURS, *([beside, f"Ratio to {beside}"] if beside else [])]

@@ -41,8 +41,8 @@ class Results:
         self.values: dict[Metric, dict[str, list[float]]] = {}
         self.failures: dict[tuple[Metric, str], str] = {}
         """Why a step has no value for a series in one of the rounds."""
-        self.stuck: set[tuple[Metric, str]] = set()
-        """The steps on which another program than ours made no progress. That fails no run."""
+        self.excused: dict[tuple[Metric, str], str] = {}
+        """The word for each step that another program than ours did not finish. That fails no run."""
         self.notes: list[str] = []
 
     def add(self, metric: Metric, series: str, value: float) -> None:

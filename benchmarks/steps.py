@@ -98,7 +98,7 @@ class Steps:
                     value = action() or time.perf_counter() - began
                 except InvalidRun as error:
                     if may_stick and isinstance(error, Stuck):
-                        self._results.stuck.add((metric, self._series))
+                        self._results.excused[metric, self._series] = "stuck"
                         self._results.values.setdefault(metric, {})
                         print(f"  {self._series}, {metric.name}: stuck ({error})", flush=True)
                         return None

@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from time import perf_counter
 from typing import Final
 
@@ -31,6 +32,7 @@ _LOADS: Final = {
     "folder": Load("a folder of {} files", _FILES, Loads.folder),
     "version": Load("a second version of {} files", _FILES, Loads.second_version),
     "small": Load("{} uploads, 1 client", 50, Loads.uploads),
+    "confirmed": Load("{} uploads, each until two copies", 50, partial(Loads.uploads, copies=2)),
     "large": Load("1 upload of {} MB", _LARGE_MB, Loads.large_upload),
     "get-folder": Load("`get` of {} files", _FILES, Loads.get_held_folder),
     "get-large": Load("`get` of {} MB", _LARGE_MB, Loads.get_held_file),

@@ -22,6 +22,7 @@ from tests.support.processes.daemons import Daemon, made_peers
 
 _GO: Final = GoDaemons.name
 _TENTH: Final = "A tenth of the pins"
+_MAX_HALVINGS: Final = 3
 _SAMPLES: Final = 20
 _SINGLE_WRITES: Final = 200
 _SEARCH_PAUSE_S: Final = 0.1
@@ -241,6 +242,22 @@ def _run(names: list[str], plan: Plan, results: Results) -> None:
         _run_round(name, plan, results)
 
 
+def _compare(plan: Plan, results: Results) -> None:
+    """Measure both programs. If Go fails, repeat both with half the pins, until Go survives."""
+    for halvings in range(_MAX_HALVINGS + 1):
+        pins, figures = max(1, plan.pins >> halvings), Results()
+        _run(list(CLUSTERS), replace(plan, pins=pins), figures)
+        for metric, values in figures.values.items():
+            sized = replace(metric, name=f"{pins:,} pins: {metric.name}")
+            results.values[sized] = values
+            if reason := figures.failures.get((metric, OURS)):
+                results.fail(sized, OURS, reason)
+            if (metric, _GO) in figures.failures:
+                results.excused[sized, _GO] = "failed"
+        if not any(series == _GO for _, series in figures.failures):
+            return
+
+
 def _measure_tenfold(plan: Plan, results: Results) -> None:
     """Measure our peers with all pins, and then with a tenth of them."""
     for series, pins in ((OURS, plan.pins), (_TENTH, max(1, plan.pins // 10))):
@@ -256,7 +273,7 @@ def _measure_tenfold(plan: Plan, results: Results) -> None:
 PART: Final = Part(
     "large-pinset",
     "Three daemons with {plan.pins} pins",
-    partial(_run, list(CLUSTERS)),
+    _compare,
     beside=_GO,
     steps=_STEPS,
 )
