@@ -1,71 +1,126 @@
-"""Sorts figures of the manual into wins, ties and losses, for the README."""
+"""Writes the README's section on speed from the figures of the manual: a conclusion, and a short table."""
 
 import re
-from collections.abc import Mapping, Sequence
-from typing import Final
+import textwrap
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from benchmarks.report import Table, is_rate, markdown, section_rows
 
-NOISE_PERCENT: Final = 20
-"""The rounds of one program can differ by this much, so a smaller difference is a tie."""
+NOISE: Final = 1.2
+"""The rounds of one program can differ by this factor, so a smaller difference is a tie."""
 
-OTHER_ROWS: Final = {
-    "Raft alone, 64 writers, commits/s": ("raft", "64 in flight, commits/s"),
-    "replacing a crashed leader, s": ("failover", "kill -9 to next commit, s"),
-    "one HTTP client at a follower, pins/s": ("http", "follower, 1 connection, pins/s"),
-    "the command `pin add`, processor s": ("commands", "`pin add` with a folder, processor s"),
-    "a million pins: joining the cluster, s": ("large-pinset", "a new peer answers by CID, s"),
-    "a million pins: peak memory of a peer, MB": (
-        "large-pinset",
-        "peak resident memory of a peer, MB",
+
+class Job(NamedTuple):
+    """A row of the README."""
+
+    label: str
+    noun: str
+    """Names the job in the conclusion."""
+    part: str
+    title: str
+    """The title of the row in the manual."""
+
+
+JOBS: Final = (
+    Job(
+        "Store a folder of 2000 files",
+        "folders",
+        "default-cluster",
+        "fast disk: a folder of 2000 files, s",
     ),
-}
-"""For each label of the second table, the part and the title of its row in the manual."""
+    Job(
+        "The same on a slow disk, if Go's Kubos sync, too",
+        "synced folders on a slow disk",
+        "default-cluster",
+        "slow disk: a folder of 2000 files, if Go's Kubos sync, s",
+    ),
+    Job(
+        "Store 1 GB again after 1% has changed",
+        "new versions of a large folder",
+        "default-cluster",
+        "fast disk: a second version of 1000 MB, s",
+    ),
+    Job(
+        "50 small uploads, one by one",
+        "small uploads",
+        "default-cluster",
+        "fast disk: 50 uploads, 1 client, s",
+    ),
+    Job("Download 2000 files", "downloads", "default-cluster", "fast disk: `get` of 2000 files, s"),
+    Job(
+        "Pins with replication 2, one client",
+        "single pins",
+        "http",
+        "replication 2 with Kubo, leader, 1 connection, pins/s",
+    ),
+    Job(
+        "Processor time of the command `pin add`",
+        "starting a command",
+        "commands",
+        "`pin add` with a folder, processor s",
+    ),
+    Job(
+        "Commits of Raft alone, 64 writers",
+        "concurrent commits",
+        "raft",
+        "64 in flight, commits/s",
+    ),
+)
 
-_LEGEND: Final = f"""\
-Each row comes from one run of both programs. A figure is the median of the rounds, and brackets
-hold their range if there were several. A row is a tie if the ranges overlap, or if the medians
-differ by at most {NOISE_PERCENT} %, because the rounds of one program can differ by that much."""
-_OUTCOMES: Final = ("win", "tie", "loss", "not compared")
 _FIGURE: Final = re.compile(r"([\d.]+)(?: \(([\d.]+)-([\d.]+)\))?")
+_WIDTH: Final = 140
 
 
 def headlines(manual: str) -> str:
-    """Return the README's tables, with the figures that the text ``manual`` has."""
-    default = list(section_rows(manual, "default-cluster").items())[2:]  # Below the header.
-    others = {
-        label: cells
-        for label, (part, title) in OTHER_ROWS.items()
-        # A row with a single cell comes from a run of only one program.
-        if len(cells := section_rows(manual, part).get(title, [])) > 1
-    }
-    tables = _table("The default cluster", dict(default)), _table("Other benchmarks", others)
-    return "\n\n".join([*tables, _LEGEND])
+    """Return the conclusion and the table, with the figures that the text ``manual`` has."""
+    factors, lines = {}, [["Three members on two shared cores", "This project", "Go"]]
+    for job in JOBS:
+        # A run of only some steps leaves the manual without the rows of the others.
+        if cells := section_rows(manual, job.part).get(job.title):
+            factors[job.noun] = lead_of_go(job.title, *cells[:2])
+            unit = "/s" if is_rate(job.title) else " s"
+            lines.append([job.label, *(_rounded(cell) + unit for cell in cells[:2])])
+    return f"{textwrap.fill(_conclusion(factors), _WIDTH)}\n\n{markdown(Table('<>>', lines))}"
 
 
-def _table(heading: str, rows: Mapping[str, Sequence[str]]) -> str:
-    lines = [
-        [_outcome(title, ours, theirs), title, ours, theirs]
-        for title, (ours, theirs, *_) in rows.items()
-    ]
-    lines.sort(key=lambda line: _OUTCOMES.index(line[0]))
-    return markdown(Table("<<>>", [["Outcome", heading, "This project", "Go"], *lines]))
-
-
-def _outcome(title: str, ours: str, theirs: str) -> str:
-    """Compare two cells, such as ``2.31 (2.15-2.35)`` and ``61.3``."""
-    if ours == "failed":
-        return "loss"
+def lead_of_go(title: str, ours: str, theirs: str) -> float:
+    """Return how many times as fast Go is, given cells such as ``2.31 (2.15-2.35)``. A tie gives 1."""
     own, other = _figure(ours), _figure(theirs)
-    if not own or not other:
-        return "not compared"
     (smaller, _, its_highest), (larger, its_lowest, _) = sorted([own, other])
-    if its_highest >= its_lowest or 100 * larger <= (100 + NOISE_PERCENT) * smaller:
-        return "tie"
-    return "win" if (own > other) == is_rate(title) else "loss"
+    if its_highest >= its_lowest or larger <= NOISE * smaller:
+        return 1
+    return other[0] / own[0] if is_rate(title) else own[0] / other[0]
 
 
-def _figure(cell: str) -> list[float] | None:
-    """Return the median, the minimum and the maximum. None if the cell has no figure."""
-    found = _FIGURE.fullmatch(cell)
-    return [float(text or found[1]) for text in found.groups()] if found else None
+def _conclusion(leads_of_go: Mapping[str, float]) -> str:
+    losses = {noun: lead for noun, lead in leads_of_go.items() if lead > 1}
+    wins = {noun: 1 / lead for noun, lead in leads_of_go.items() if lead < 1}
+    sentences = [
+        f"{winner} is faster at {_listed(f'{noun} ({_two_digits(by)}x)' for noun, by in jobs.items())}."
+        for winner, jobs in (("Go", losses), ("This project", wins))
+        if jobs
+    ]
+    if ties := [noun for noun, lead in leads_of_go.items() if lead == 1]:
+        sentences.append(f"The two are level at {_listed(ties)}.")
+    return " ".join(sentences)
+
+
+def _listed(items: Iterable[str]) -> str:
+    *others, last = items
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def _rounded(cell: str) -> str:
+    return _two_digits(_figure(cell)[0])
+
+
+def _two_digits(value: float) -> str:
+    return f"{value:#.2g}" if value < 9.95 else f"{float(f'{value:.2g}'):.0f}"
+
+
+def _figure(cell: str) -> Sequence[float]:
+    """Return the median, the minimum and the maximum."""
+    if not (found := _FIGURE.fullmatch(cell)):
+        raise ValueError(f"the README needs a figure, and the manual has {cell!r}")
+    return [float(text or found[1]) for text in found.groups()]

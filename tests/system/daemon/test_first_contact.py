@@ -124,7 +124,7 @@ def test_commands_and_programs_of_the_readme_work_one_after_another(
     machines: tuple[Machine, Machine],
 ) -> None:
     machine, _ = machines
-    _, (init, daemon), commands = _instructions("The first minutes")
+    _, (init, daemon), commands, _ = _instructions("For operators")
 
     assert 0 == machine.run(init).returncode
     _wait_for(machine.start(daemon), "leader: ")
@@ -138,7 +138,7 @@ def test_commands_and_programs_of_the_readme_work_one_after_another(
         ran = machine.run("cd && python program.py")
         assert (0, "") == (ran.returncode, ran.stderr)
         printed += ran.stdout
-    assert re.fullmatch(r"(12D3KooW\w+ 1\nb'hello'\nb'hello again'\n)\1", printed)
+    assert re.fullmatch(r"(12D3KooW\w+ 1\nb'hello'\n)\1", printed)
 
 
 def _on_screen(output: str) -> str:
@@ -200,8 +200,8 @@ def test_two_machines_make_a_cluster_by_following_the_readme(
     machines: tuple[Machine, Machine],
 ) -> None:
     first, second = machines
-    init, daemon = _instructions("The first minutes")[1]
-    (join, second_daemon), others = _instructions("A cluster of your own")
+    _, (init, daemon), _, (join, second_daemon) = _instructions("For operators")
+    others = ["echo notes | raft-node add --replication 2 -", "raft-node status"]
 
     assert 0 == first.run(init).returncode
     log = first.start(daemon)
