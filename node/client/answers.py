@@ -106,7 +106,11 @@ class Answer:
         return self.broken(f"the list from {self.url} is incomplete: {reason(error)}")
 
     def broken(self, message: str, exit_code: ExitCode | None = None) -> ClusterError:
-        """Return the error for an answer that cannot be used. A change may then be done."""
+        """Return the error for an answer that cannot be used.
+
+        That is ``Unavailable`` for a GET. Any other request gets ``OutcomeUnknown``, because the
+        daemon may have made the change.
+        """
         return (Unavailable if self.request.method == "GET" else OutcomeUnknown)(message, exit_code)
 
     async def failure(self, path: str, go_refusal: str) -> ClusterError:

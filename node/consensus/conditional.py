@@ -62,9 +62,10 @@ MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
 
 _MAX_SEARCHED_BYTES: Final = 16 * 1024 * 1024
-"""The size of the unapplied entries times the number of CIDs that the leader searches in them.
+"""The most bytes that the leader scans for a request: the unapplied entries, once for each CID.
 
-The search holds the event loop, and takes a few milliseconds at this size."""
+The scan blocks the event loop, for a few milliseconds at this size. Above it, :func:`surely_unchanged`
+returns False without a scan, which leaves the decision to a slower check."""
 _OP_START: Final = LogOp.unpin(Pin()).encode()[:9]
 """The start of each operation that this release writes. Another entry may hide a CID from the search."""
 _PIN_TYPES: Final = frozenset({LogOpType.PIN, LogOpType.UNPIN})

@@ -332,7 +332,10 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
 
 
 def _when_durable(chunks: Iterator[bytes], writer: Writer, steps: int) -> Iterator[bytes]:
-    """Yield the chunks of an immutable state. The first one waits until the database is durable up to it."""
+    """Make the first ``steps`` of the database durable, and then yield the ``chunks`` of a snapshot.
+
+    A restart would have to rebuild a database that is behind the newest snapshot (invariant 2).
+    """
     try:
         writer.write(steps, is_durable=True)
         yield from chunks

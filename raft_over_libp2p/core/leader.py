@@ -512,7 +512,9 @@ class Leader:
             self._send_heartbeats()
             self._report_silence()
         for peer in self.peers.values():
-            peer.entries_at = math.inf  # ``flush`` follows, and sends them or sets the time again.
+            # A time in the past would fire the timer again at once. ``flush`` runs next, and either
+            # sends the entries that were held back or sets a new time.
+            peer.entries_at = math.inf
             if state.now >= peer.retry_at:
                 peer.retry()
             if state.now >= peer.commit_at:

@@ -125,7 +125,10 @@ class ClusterStore:
         self.fork_id = ""
         """Changes whenever this server gives up a state that a leader has contradicted. Empty at first."""
         self.next_fork_id = ""
-        """Becomes ``fork_id`` at the next start, or when a leader replaces the state or entries."""
+        """The ID that was chosen when a leader last contradicted this server.
+
+        It becomes ``fork_id`` only at the next start, or when a leader replaces the state or entries.
+        Until then the server has the contradicted state, which must not count as the new history."""
         self.first_state: str | None = None
         """The fingerprint that this server sends in greetings (``gate.first_state``). It is not stored."""
 

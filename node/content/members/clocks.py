@@ -146,7 +146,9 @@ class Clocks:
         async def ask(peer: PeerID) -> None:
             info = await self._trackers.status(peer, CLOCK_CID)
             if info.status == TrackerStatus.UNPINNED and info.since:
-                readings[peer] = info.since - elapsed_ns()  # A slow answer makes it earlier.
+                # A slow answer makes the member's clock look behind, never ahead. So the delay
+                # cannot make a pin look expired.
+                readings[peer] = info.since - elapsed_ns()
             if until_agreed and self._agreed(readings) is not None:
                 asking.cancel()
 

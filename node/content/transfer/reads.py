@@ -224,7 +224,9 @@ class ReadRepair:
     async def _verify(self, copies: list[tuple[PeerID, bytes]]) -> None:
         holder, cid = copy = copies[0]
         if copy not in self._reported:
-            return  # No read has reported this copy again, so its backoff is reset.
+            # No read has reported this copy since its last attempt. Returning without a retry makes
+            # the queue forget the copy's backoff, so a later report is verified at once.
+            return
         self._reported.remove(copy)
         began_at = trio.current_time()
         with trio.move_on_after(_VERIFY_S):

@@ -261,7 +261,8 @@ class Uploads:
                 raise
             pin = pin.replace(allocations=sent.allocations, user_allocations=sent.user_allocations)
             stored = self._pins.find(pin.cid)
-            # The blocks that were just sent may have made their holders full.
+            # The blocks that were just sent may have filled their holders. ``with_blocks`` keeps those
+            # members as holders, because they need no more space for this pin.
             pin = await self._pins.pin(
                 pin, timeout_s=timeout_s, amend=amend, with_blocks=sent.allocations or ()
             )
