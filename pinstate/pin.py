@@ -108,6 +108,7 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         """Return a copy in which the named fields have other values.
 
         A new ``mode`` sets ``max_depth``, and a new ``max_depth`` sets ``mode``, unless you give both.
+        If the two then disagree, a commit stores the mode of ``max_depth``.
         Every depth but 0 is recursive. ``expire_at`` may have the forms that :meth:`of` takes.
         """
         if "max_depth" in changes:

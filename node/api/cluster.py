@@ -172,6 +172,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
         With ``skip_unchanged``, a folder's files are not read if their size, inode and times are those of its
         last such upload. The CID is that of a whole upload. The number of skipped files is logged as INFO.
+        The flag needs the ``Path`` of a folder, and no ``car``.
 
         Raises:
             WaitFailed: the pin is committed, but it could not be read back, or the wait failed.

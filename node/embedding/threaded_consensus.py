@@ -96,8 +96,7 @@ class AsyncioConsensus(_ConsensusHandle):
 
     The member runs in a thread of its own, so a blocked event loop causes no election. The ``host`` of
     ``open`` must be a context manager, such as ``open_host(...)``, which is entered in that thread. If the
-    member fails, all calls raise ``ProposalRefused`` with the reason, and the end of the block raises the
-    error.
+    member fails, its calls raise ``ProposalRefused``, and the end of the block raises the cause.
     """
 
     open = staticmethod(_open_for_asyncio(Consensus.open))
