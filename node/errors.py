@@ -131,6 +131,8 @@ class Cause(Flag):
     TOO_MANY_READS = auto()
     GO_LEADER = auto()
     """A linearisable read failed only because the leader is a Go peer."""
+    KEPT_FOR_UPLOAD = auto()
+    """A member postpones an unpin until an upload of the same content has ended."""
 
 
 NO_CAUSE: Final = Cause(0)

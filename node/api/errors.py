@@ -34,6 +34,7 @@ _TEXTS: Final = {
     Cause.BAD_FACTORS: "replication_factor",
     Cause.TOO_MANY_READS: "too many reads of content at once",
     Cause.GO_LEADER: "does not support linearisable reads of its followers",
+    Cause.KEPT_FOR_UPLOAD: "an upload may still need this pin",
 }
 """Parts of messages. Go peers and released daemons give no other sign of these causes."""
 
@@ -96,7 +97,7 @@ def error_of(status: int, outcome: str, message: str) -> ClusterError:
 
 
 def causes_in_response(message: str) -> Cause:
-    """Decode the message of an error response."""
+    """Decode the message of an error response, or the error in a member's status."""
     return Cause(sum(cause.value for cause, text in _TEXTS.items() if text in message))
 
 

@@ -9,8 +9,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from node import limits
-from node.api.errors import ClusterError
+from node.api.errors import ClusterError, causes_in_response
 from node.api.results import PeerStatus, PinStatus
+from node.errors import Cause
 from node.escaping import escape_controls
 from node.work.backoff import Backoff
 
@@ -188,6 +189,9 @@ def _for_everywhere(status: PinStatus) -> PinStatus:
 
 
 def _may_still_unpin(peer: PeerStatus, waited_s: float) -> bool:
+    if Cause.KEPT_FOR_UPLOAD in causes_in_response(peer.error):
+        # A holder can keep the early pin of a finished upload for longer than ``_FAILING_S``.
+        return waited_s <= LAG_S
     if peer.error or peer.status in FAILED:
         return waited_s <= _FAILING_S
     return peer.status in {"unpin_queued", "unpinning"} or waited_s <= LAG_S

@@ -30,7 +30,7 @@ from node.work.queue import QUICK_RETRY, WorkQueue
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import RaftError, StorageError
 
-_FOR_UPLOAD: Final = "an upload may still need this pin"
+FOR_UPLOAD: Final = "an upload may still need this pin"
 _PAUSE_FRACTION: Final = 0.1
 """The backoff for a queue of unpins that has spilled to disk, as a fraction of an unpin's age.
 
@@ -139,7 +139,7 @@ class UnpinEvidence(WorkQueue[bytes]):
                 if waiting.in_memory.get(cid) is not operation:
                     continue
                 is_kept = self._owned_pins.is_kept(cid)
-                operation.note_wait(_FOR_UPLOAD if is_kept else staying.get(cid, ""))
+                operation.note_wait(FOR_UPLOAD if is_kept else staying.get(cid, ""))
                 if not is_kept and (operation.moved is None or cid in stored):
                     waiting.discard(operation)
                     operation.note_evidence()

@@ -7,6 +7,7 @@ import pytest
 from node import limits
 from node.client.daemons import pin_path
 from node.client.json_client import JSONClient
+from node.tracker.pinning.unpin_evidence import FOR_UPLOAD
 from tests.support.node.cli_runner import Run
 from tests.support.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.support.node.fakes import CID_V0
@@ -207,6 +208,16 @@ def test_local_recover_is_not_sent_to_another_peer(run: Run, daemon: FakeDaemon)
     ran = run("--host", f"{daemon.url},{daemon.url}/other", "pin", "recover", "--local")
 
     assert (2, True) == (ran.code, "--host" in ran.err)
+
+
+@pytest.mark.parametrize(("polls", "code"), [(4, 0), (100, 1)])
+def test_pin_rm_waits_while_a_member_keeps_the_pin_for_an_upload(run, daemon, polls, code) -> None:
+    answers = iter([_status("unpin_queued", FOR_UPLOAD)] * polls)
+    daemon.answers[STATUS] = lambda _: next(answers, _status("unpinned"))
+
+    ran = run("--host", daemon.url, "pin", "rm", CID_V0, "--wait")
+
+    assert (code, bool(code)) == (ran.code, FOR_UPLOAD in ran.err)
 
 
 def test_pin_rm_asks_once_for_a_pin_that_is_removed_in_time(run: Run, daemon: FakeDaemon) -> None:
