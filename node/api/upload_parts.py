@@ -146,6 +146,12 @@ class _Walk:
         if stat.S_ISREG(status.st_mode):
             return Part(name, FILE, path, status.st_size, stamp=stamp_of(status)), []
         if not stat.S_ISDIR(status.st_mode):
+            # A rule for only this socket would let the upload store the secret beside it.
+            if (folder := name.removesuffix("/kubo/api.sock")) != name and "/" in folder:
+                raise InvalidRequest(
+                    f"{path.parents[1]} is the folder of a peer, and has its cluster's secret; "
+                    f"{_how_to_ignore(folder)}. Nothing is pinned."
+                )
             raise InvalidRequest(
                 f"{path} is neither a file nor a folder; move it away, or {_how_to_ignore(name)}. "
                 "Nothing is pinned."

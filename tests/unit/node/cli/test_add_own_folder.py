@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+import socket
 from pathlib import Path
 from urllib.parse import unquote_plus
 
@@ -145,3 +146,17 @@ def test_embedded_peer_leaves_out_its_folder(home: Path, monkeypatch, caplog, fo
 
     assert [{"photo"}] == list(map(files_in, bodies))
     assert "add left out the peer's own folder (home/peer)" in caplog.text
+
+
+@pytest.mark.parametrize(("top", "rule"), [(".", "/two"), ("two", "/kubo/api.sock")])
+def test_socket_of_a_managed_kubo_advises_to_leave_out_its_whole_peer(
+    run, daemon, home, monkeypatch, top, rule
+) -> None:
+    create(home / "two", PEER_FILES)
+    monkeypatch.chdir(home)
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind("two/kubo/api.sock")
+
+    ran = run("--host", daemon.url, "add", "-r", str(home / top))
+
+    assert (2, True) == (ran.code, f"--ignore {rule}`" in ran.err)
