@@ -170,7 +170,7 @@ def _too_long(max_line_bytes: int) -> ValueError:
 
 def _lack_of_route(body: Mapping[str, Any]) -> str:
     if "outcome" not in body:
-        return "a Go peer, which has no such information"
+        return "a Go peer, which lacks this"
     return "of an earlier release, which lacks this" if body["message"] == "not found" else ""
 
 

@@ -74,7 +74,7 @@ def _private_notes(
     else:
         yield "all holders are in a private IPFS network"
     if outside:
-        yield f"outside of the private IPFS network, so their copies may be public: {_names(outside)}"
+        yield f"without a private managed Kubo, so their copies may be public: {_names(outside)}"
     if unknown:
         yield f"the IPFS network of these members is not known: {_names(unknown)}"
 
