@@ -249,8 +249,8 @@ components:
           type: string
           format: date-time
           description: >-
-            When this peer got the pin. No other pin on this peer has the same millisecond, and a later pin has a later
-            time. Other peers may tell other times.
+            The pin's date, or a millisecond after the previous pin's `created` if that is later. So no other pin on this
+            peer has the same millisecond, and a later pin has a later time. Other peers may tell other times.
         pin: {$ref: "#/components/schemas/Pin"}
         delegates: {type: array, items: {type: string}, description: The addresses of the IPFS daemons of the holders.}
         info:

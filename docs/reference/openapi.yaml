@@ -1978,7 +1978,8 @@ components:
                 type: string
                 format: date-time
                 description: >-
-                  When this peer got the pin. It is unique on this peer, and may differ on others. For a name that is
+                  The pin's `timestamp`, or a millisecond after the previous pin's `created` if that is later. So it follows
+                  the order in which this peer got the pins, and may differ on others. For a name that is
                   older than the pin's last write, it is that name's date.
               other_names: {$ref: "#/components/schemas/OtherNames"}
               holders:

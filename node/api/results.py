@@ -100,7 +100,9 @@ class SearchHit(Result, frozen=True, kw_only=True):
 
     pin: Pin
     created: datetime
-    """When the peer that answered got the pin. It is unique on that peer, and may differ on others.
+    """The pin's date, or a millisecond after the previous pin's ``created`` if that is later.
+
+    So it follows the order in which the answering peer got the pins, and may differ on other peers.
 
     For one of several names that is older than the pin's last write, it is that name's date."""
     holders: Mapping[str, str]

@@ -99,7 +99,7 @@ class Hit(NamedTuple):
 
     pin: Pin
     created_ms: int
-    """When this peer got the pin, in milliseconds since 1970. No other pin on this peer has the value."""
+    """The pin's date in milliseconds since 1970, raised if necessary so that it is above all earlier ones."""
 
     @property
     def place(self) -> Place:
