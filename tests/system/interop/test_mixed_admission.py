@@ -112,7 +112,11 @@ def test_peer_under_a_go_leader_is_ready_only_with_the_whole_backlog(
 ) -> None:
     with made_peers(tmp_path, 3) as [*go, late]:
         # With one entry in each request, the peer has applied all that it got most of the time.
-        _start_go(go, cluster_daemon, CLUSTER_RAFT_MAXAPPENDENTRIES="1")
+        # A Go leader that pipelines sends one request in one to two commit timeouts. With the default
+        # of 50 ms, the backlog would take 37 s of the test's 40 s.
+        _start_go(
+            go, cluster_daemon, CLUSTER_RAFT_MAXAPPENDENTRIES="1", CLUSTER_RAFT_COMMITTIMEOUT="15ms"
+        )
         _pin(go[0], _BACKLOG)
 
         late.start()
