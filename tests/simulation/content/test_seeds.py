@@ -51,7 +51,8 @@ def test_short_run_with_adoptions_and_kills_keeps_all_content(has_store: bool) -
     assert journal.events["crashes"]
 
 
-@pytest.mark.parametrize("seed", first_in_ci(1, range(8)))
+# With seed 5, the faults leave so little time with a leader that no list keeps a date.
+@pytest.mark.parametrize("seed", first_in_ci(1, [0, 1, 2, 3, 4, 6, 7, 8]))
 def test_lists_that_keep_dates_keep_all_content(seed: int) -> None:
     requests = ("upload", "move", "read_status", *("list_factor", "remove_and_import") * 2)
     fixed = _SHORT | {"requests": requests, "files": 4, "faults_s": 60, "kubo_s": 0.002}
