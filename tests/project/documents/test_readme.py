@@ -3,12 +3,13 @@
 ``tests/system/daemon/test_first_contact.py`` and ``tests/project/packaging/check_install.py`` run its commands and programs.
 """
 
+from collections import Counter
 from typing import Final
 
 import pytest
 
 from benchmarks.headlines import JOBS, headlines, lead_of_go
-from benchmarks.pages import MANUAL_PAGE, MANUAL_ROWS
+from benchmarks.pages import MANUAL_PAGE, MANUAL_ROWS, PUBLISHED, RESULTS_PAGE
 from benchmarks.report import section_rows
 from tests.support.paths import PROJECT
 
@@ -23,6 +24,7 @@ def test_readme_has_at_most_150_lines_and_eight_rows_of_figures():
 
 def test_figures_of_the_readme_are_medians_of_the_benchmarks():
     assert f"<!-- bench:headlines -->\n\n{headlines(MANUAL)}\n\n<!-- /bench:headlines -->" in README
+    assert [] == [job.label for job in JOBS if f"| {job.label} |" not in README]
 
 
 def test_readme_shows_the_load_at_which_the_default_cluster_loses_most():
@@ -51,3 +53,16 @@ def test_comparison_in_the_manual_begins_with_the_columns_that_the_readme_copies
     header = section_rows(MANUAL, part)["Measurement"]
 
     assert len(header) == 1 or header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
+
+
+def test_no_title_of_a_figure_stands_for_two_set_ups():
+    titles = Counter(
+        title
+        for page in (MANUAL, (PROJECT / RESULTS_PAGE).read_text())
+        for part in PUBLISHED
+        if f"<!-- bench:{part} -->" in page
+        for title in section_rows(page, part).keys() - {"", "Measurement", "---"}
+    )
+
+    assert titles
+    assert [] == [title for title, count in titles.items() if count > 1]
