@@ -42,7 +42,7 @@ class Results:
         self.failures: dict[tuple[Metric, str], str] = {}
         """Why a step has no value for a series in one of the rounds."""
         self.excused: dict[tuple[Metric, str], str] = {}
-        """The word for each step that another program than ours did not finish. That fails no run."""
+        """The cell, "stuck" or "failed", of each step that Go did not finish. That fails no run."""
         self.notes: list[str] = []
 
     def add(self, metric: Metric, series: str, value: float) -> None:

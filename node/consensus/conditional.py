@@ -62,8 +62,9 @@ MAX_REQUEST_BYTES: Final = MAX_RPC_MESSAGE_BYTES - 8 * 1024
 """Log entries in one request. The rest of the message is for its header and the digests."""
 
 _MAX_SEARCHED_BYTES: Final = 16 * 1024 * 1024
-"""The most bytes that the leader scans for a request: the unapplied entries, once for each CID.
+"""Limits the search with which a leader checks that no unapplied log entry changes a request's CIDs.
 
+The leader scans all unapplied entries once for each CID, and this is the largest total of scanned bytes.
 The scan blocks the event loop, for a few milliseconds at this size. Above it, :func:`surely_unchanged`
 returns False without a scan, which leaves the decision to a slower check."""
 _OP_START: Final = LogOp.unpin(Pin()).encode()[:9]

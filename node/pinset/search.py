@@ -99,7 +99,9 @@ class Hit(NamedTuple):
 
     pin: Pin
     created_ms: int
-    """The pin's date in milliseconds since 1970, raised if necessary so that it is above all earlier ones."""
+    """The pin's timestamp in milliseconds since 1970, but at least 1 more than the previous pin's value.
+
+    So the values are unique on this peer, and follow the order in which it got the pins."""
 
     @property
     def place(self) -> Place:
