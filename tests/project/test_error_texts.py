@@ -35,6 +35,7 @@ BORDERS = {
     # a daemon's HTTP API
     "node/api/errors.py": "error_of causes_in_response",
     "node/api/pin_lists.py": "failure_in_list",
+    "node/api/waiting.py": "_may_still_unpin",
     "node/cli/health.py": "ipfs_gc",
     "node/client/answers.py": "_lack_of_route",
     # an earlier run of this peer, through its record
