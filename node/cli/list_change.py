@@ -181,7 +181,8 @@ class ListChange:
                     advance(len(batch))
         except BaseException:
             command = _command_to_continue(position, self._options)
-            click.echo(f"stopped after line {position}; to continue: {command}", err=True)
+            where = f"after line {position}" if position else "at the start of the list"
+            click.echo(f"stopped {where}; to continue: {command}", err=True)
             raise
         done = "removed" if self._is_removal else "added"
         if refused:

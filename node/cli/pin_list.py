@@ -44,7 +44,8 @@ def send(
         if failure:
             raise failure
     if refused == len(pins):
-        raise NodeError(f"the last {refused} pins were all refused")
+        subject = "pin was" if refused == 1 else f"{refused} pins were all"
+        raise NodeError(f"the last {subject} refused")
     return refused
 
 

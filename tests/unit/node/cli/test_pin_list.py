@@ -232,6 +232,8 @@ def test_import_stops_if_everything_is_refused(run: Run, daemon: FakeDaemon) -> 
     assert 1 == ran.code
     assert 1 == len(daemon.requests)
     assert "--skip 0\n" in ran.err
+    assert "stopped at the start of the list;" in ran.err
+    assert "the last pin was refused" in ran.err
 
 
 def test_import_fails_if_the_daemon_does_not_answer_for_every_pin(
