@@ -52,7 +52,7 @@ def test_go_leads_only_by_more_than_the_noise(title, ours, theirs, lead):
 def test_comparison_in_the_manual_begins_with_the_columns_that_the_readme_copies(part):
     header = section_rows(MANUAL, part)["Measurement"]
 
-    assert len(header) == 1 or header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
+    assert header[:2] in (["Python", "Go"], ["Python", "ipfs-cluster-ctl"])
 
 
 def test_no_title_of_a_figure_stands_for_two_set_ups():
