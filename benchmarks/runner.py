@@ -15,7 +15,7 @@ from benchmarks.history import append_results, history_file
 from benchmarks.machine import describe_commit, describe_machine
 from benchmarks.pages import RESULTS_PAGE, update_pages
 from benchmarks.plan import PROJECT, LeftOut, Part, Plan, scratch_folder
-from benchmarks.report import text_tables
+from benchmarks.report import is_rate, text_tables
 from benchmarks.results import Results
 
 _WIDTH: Final = 100
@@ -92,11 +92,11 @@ def _draw_chart(part: Part, plan: Plan, results: Results) -> bool:
 def _update_docs(
     part: Part, plan: Plan, results: Results, about: dict[str, str], project: Path
 ) -> None:
-    load = ""
+    has_rates = any(is_rate(str(metric)) for metric in results.values)
+    load = f", with {plan.seconds:g} s per load" if has_rates else ""
     if not part.beside:
         chart = f"bench-{part.name}.svg"
         shutil.copyfile(plan.output / chart, project / RESULTS_PAGE.parent / "images" / chart)
-        load = f", with {plan.seconds:g} s per load"
     conditions = [
         f"Commit {about['commit']}, {about['date']}. Rounds: {results.rounds()}{load}.",
         f"{about['machine']}.",
