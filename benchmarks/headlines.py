@@ -78,7 +78,10 @@ def headlines(manual: str) -> str:
     for job in JOBS:
         # A run of only some steps leaves the manual without the rows of the others.
         if cells := section_rows(manual, job.part).get(job.title):
-            factors[job.noun] = lead_of_go(job.title, *cells[:2])
+            # The medians are rounded, so their quotient could contradict the manual's own ratio.
+            ratio = float(cells[2].removesuffix("x"))
+            lead = 1 / ratio if is_rate(job.title) else ratio
+            factors[job.noun] = 1 if lead_of_go(job.title, *cells[:2]) == 1 else lead
             unit = "/s" if is_rate(job.title) else " s"
             lines.append([job.label, *(_rounded(cell) + unit for cell in cells[:2])])
     return f"{textwrap.fill(_conclusion(factors), _WIDTH)}\n\n{markdown(Table('<>>', lines))}"

@@ -62,7 +62,11 @@ def test_run_that_compares_too_little_cannot_update_the_pages(capsys, arguments,
 
 
 def test_conclusion_of_the_readme_names_losses_wins_and_ties():
-    figures = {"folders": "3 | 1", "small uploads": "1 | 2", "downloads": "1.1 | 1"}
+    figures = {
+        "folders": "3 | 1 | 2.9x",
+        "small uploads": "1 | 2 | 0.5x",
+        "downloads": "1.1 | 1 | 1.1x",
+    }
     rows = "".join(
         f"| {job.title} | {figures[job.noun]} |\n" for job in JOBS if job.noun in figures
     )
@@ -72,6 +76,6 @@ def test_conclusion_of_the_readme_names_losses_wins_and_ties():
     )
 
     assert headlines(manual).splitlines()[0] == (
-        "Go is faster at folders (3.0x). This project is faster at small uploads (2.0x). "
+        "Go is faster at folders (2.9x). This project is faster at small uploads (2.0x). "
         "The two are level at downloads."
     )
