@@ -2,11 +2,12 @@
 
 import pytest
 
+from benchmarks import runner
 from benchmarks.__main__ import PARTS
 from benchmarks.arguments import parse_arguments
 from benchmarks.headlines import JOBS, headlines
 from benchmarks.parts import large_pinset
-from benchmarks.plan import Plan
+from benchmarks.plan import Part, Plan
 from benchmarks.report import side_by_side
 from benchmarks.results import OURS, Metric, Results
 
@@ -79,3 +80,17 @@ def test_conclusion_of_the_readme_names_losses_wins_and_ties():
         "Go is faster at folders (2.9x). This project is faster at small uploads (2.0x). "
         "The two are level at downloads."
     )
+
+
+@pytest.mark.parametrize(("unit", "ending"), [("pins/s", "1, with 2 s per load."), ("s", "1.")])
+def test_only_a_table_with_rates_names_a_time_for_each_load(monkeypatch, tmp_path, unit, ending):
+    captions = []
+    monkeypatch.setattr(runner, "update_pages", lambda *given: captions.append(given[-1]) or [])
+    results = Results()
+    results.add(Metric("a load", unit), OURS, 1)
+    part = Part("part", "A part", print, beside="Go")
+    about = {"commit": "abc", "date": "today", "machine": "2 cores"}
+
+    runner._update_docs(part, Plan(), results, about, tmp_path)
+
+    assert captions == [f"Commit abc, today. Rounds: {ending}\n2 cores."]

@@ -236,6 +236,15 @@ def test_import_stops_if_everything_is_refused(run: Run, daemon: FakeDaemon) -> 
     assert "the last pin was refused" in ran.err
 
 
+def test_import_counts_the_pins_of_a_refused_request(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers["POST /pins"] = answering(dict.fromkeys(CIDS, ("the disk is full", "not-done")))
+
+    ran = run("--host", daemon.url, "pin", "import", "-", stdin="\n".join(CIDS).encode())
+
+    assert 1 == ran.code
+    assert "the last 3 pins were all refused" in ran.err
+
+
 def test_import_fails_if_the_daemon_does_not_answer_for_every_pin(
     run: Run, daemon: FakeDaemon
 ) -> None:
