@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: Pinning service API
-  version: 0.8.0
+  version: 0.9.0
   license: {name: MIT, identifier: MIT}
   description: |
     A daemon serves the [IPFS Pinning Service API](https://ipfs.github.io/pinning-services-api-spec), which

@@ -2,7 +2,7 @@
 openapi: 3.1.0
 info:
   title: HTTP API
-  version: 0.8.0
+  version: 0.9.0
   license: {name: MIT, identifier: MIT}
   description: |
     A daemon serves this API at `http://127.0.0.1:9094` unless `api.restapi` in its settings says otherwise. The paths
@@ -2502,7 +2502,7 @@ components:
         implementation: {enum: [python, go, null]}
         version:
           type: [string, "null"]
-          description: "For example `0.8.0`, or `1.1.6` for Go. Earlier releases appear as `0.3 or older`."
+          description: "For example `0.9.0`, or `1.1.6` for Go. Earlier releases appear as `0.3 or older`."
         pinset:
           description: How the digest of its pinset compares with the others. It is null if the member is not compared.
           type: [object, "null"]
