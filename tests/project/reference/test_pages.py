@@ -16,7 +16,16 @@ from docgen.pages import DOCS, PAGES
 from node.api import errors as api_errors
 from node.errors import ExitCode
 from node.http import errors as http_errors
-from tests.project.compatibility.interface import PACKAGES
+
+PACKAGES = (
+    "keys",
+    "node",
+    "pinstate",
+    "raft_over_libp2p",
+    "raft_over_libp2p.host",
+    "raft_over_libp2p.replicated",
+    "raft_over_libp2p.testing",
+)
 
 
 def _page(name: str) -> str:
