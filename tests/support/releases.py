@@ -11,13 +11,16 @@ from typing import Final
 
 from tests.support.paths import VECTORS
 
-RELEASES: Final = ("1bc56ef", "0725d88", "aa3958b", "6ca4be5", "05b86cb", "f573ea6", "0b93c5c")
-"""The commits of the releases 0.1 to 0.7."""
+RELEASES: Final = (
+    "1bc56ef", "0725d88", "aa3958b", "6ca4be5", "05b86cb", "f573ea6", "0b93c5c", "6f1cf11",
+)  # fmt: skip
+"""The commits of the releases 0.1 to 0.8."""
 VERSIONS: Final = dict.fromkeys(RELEASES[:3], "0.1.0") | {
     "6ca4be5": "0.4.0",
     "05b86cb": "0.5.0",
     "f573ea6": "0.6.0",
     "0b93c5c": "0.7.0",
+    "6f1cf11": "0.8.0",
 }
 """What each release calls itself."""
 

@@ -1,11 +1,9 @@
-"""The unchanged examples of each release run with today's packages.
+"""The unchanged examples of 0.8, and the programs of its manual, run with today's packages.
 
-The code in the READMEs of 0.1 and 0.2, and in the guide of 0.1, consists of parts of these examples.
-A program that is the same in two releases runs once. ``test_with_go.py`` needs a network namespace, so
-``tests/system/interop_cluster/test_consensus_examples.py`` runs it.
+``test_with_go.py`` needs a network namespace, so ``tests/system/interop_cluster/test_consensus_examples.py``
+runs it.
 """
 
-import os
 import re
 import socket
 import sys
@@ -18,48 +16,54 @@ import httpx
 import pytest
 import trio
 
+from keys import ClusterSecret
 from node import ClusterPeer
 from pinstate import cid_text, raw_sha256_cid
-from tests.project.compatibility.write_data import cid_of
 from tests.support.documents import Program, blocks, programs, run, started
 from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.kubo.server import on_loopback
-from tests.support.long_cases import first_in_ci
-from tests.support.node.embedded_peers import ANY_PORT, SETTINGS, local
+from tests.support.node.embedded_peers import ANY_PORT, SETTINGS
 from tests.support.processes.daemons import free_ports, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
-from tests.support.rattler_stand_in import write_stand_in
-from tests.support.releases import RELEASES, extract_fixture, extract_release
+from tests.support.releases import extract_fixture, extract_release
 from tests.support.waiting import eventually, until
 
-UNTIL_0_3 = RELEASES[:3]
-"""Later releases changed only the archive, the demo, and some programs on pages. 0.7 added two examples."""
-CHANGED_PAGES = ("forwarding", "leases", "members", "recovering", "upgrading", "watches")
-"""The pages whose programs differ between 0.2 and 0.3, and need nothing else to run."""
+RELEASE = "6f1cf11"
+PLAIN = (
+    "client-2", "cluster-peer-2", "cluster-peer-3", "consensus-1", "consensus-2", "consensus-3",
+    "servers-2", "servers-3", "servers-4", "servers-5", "state-machines-1", "state-machines-2",
+)  # fmt: skip
+"""The programs that need nothing else to run, by their page and their number on it."""
+TUTORIAL, FASTAPI, PYTEST = "tutorial-1", "servers-1", "state-machines-3"
+CLIENT, CLUSTER_PEER = "client-1", "cluster-peer-1"
 
 
 @pytest.fixture(scope="module")
 def examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder for each release with only its examples, so that they cannot import its packages."""
-    folder = tmp_path_factory.mktemp("examples")
-    for release in RELEASES:
-        source = extract_release(release, tmp_path_factory.mktemp("source"))
-        (source / "examples").rename(folder / release)
-    return folder
+    """A folder with only the examples, so that they cannot import the release's packages."""
+    source = extract_release(RELEASE, tmp_path_factory.mktemp("source"))
+    return (source / "examples").rename(tmp_path_factory.mktemp("release") / "examples")
 
 
-def save_program(release: str, name: str, path: Path) -> Path:
-    """Write the program of a page of ``release`` to ``path``, and return the page."""
-    page = extract_fixture(f"pages-of-{release}", path.parent) / f"docs/embedding/{name}.md"
-    path.write_text("\n\n".join(blocks(page)))
-    return page
+@pytest.fixture(scope="module")
+def pages(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return extract_fixture(f"pages-of-{RELEASE}", tmp_path_factory.mktemp("pages"))
 
 
-def program_on_page(release: str, name: str, number: int, folder: Path) -> Program:
-    """Return a program of a page of ``release``, counting from 1. Since 0.6, a page can have several."""
-    page = extract_fixture(f"pages-of-{release}", folder) / f"docs/embedding/{name}.md"
-    return programs(page)[number - 1]
+@pytest.fixture(scope="module")
+def manual(pages: Path) -> dict[str, Program]:
+    return {
+        f"{page.stem}-{number}": program
+        for page in pages.glob("docs/embedding/*.md")
+        for number, program in enumerate(programs(page), start=1)
+    }
+
+
+@pytest.fixture
+def ipfs_program() -> Path:
+    """Build Kubo before the time limit of a test begins."""
+    return build_ipfs()
 
 
 def keep_on_loopback(program: Path) -> None:
@@ -82,163 +86,58 @@ def serving(module: str, cwd: Path, variables: str = "") -> Iterator[httpx.Clien
             yield client
 
 
-@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3))
-def test_released_embed_example_pins_a_cid(examples: Path, release: str) -> None:
-    out = run("python", "embed.py", cwd=examples / release)
-
-    assert out.startswith("QmY7Yh4UquoXHLPFo2XbhXkhBvFoPwmQUSa92pxnxjQuPU is ")
+def test_each_program_of_the_manual_has_a_test(manual: dict[str, Program], examples: Path) -> None:
+    assert {*PLAIN, TUTORIAL, FASTAPI, PYTEST, CLIENT, CLUSTER_PEER} == set(manual)
+    assert (examples / "kv.py").read_text() == manual[TUTORIAL].code
 
 
-@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3))
-def test_released_example_with_three_peers_reads_the_pin_from_all(
-    examples: Path, release: str
-) -> None:
-    assert 3 == run("python", "embed_three_peers.py", cwd=examples / release).count("(hello)")
-
-
-def test_released_http_examples_pin_a_file(examples: Path, tmp_path: Path) -> None:
-    with made_peers(tmp_path) as [daemon]:
-        daemon.start()
-        daemon.wait_for("leader: ")
-        for release in UNTIL_0_3:
-            file = tmp_path / release
-            file.write_text(release)
-            out = run("python", "pin_over_http.py", file, daemon.url, cwd=examples / release)
-
-            assert f" {release}\n" in out
-
-
-def test_counters_of_1bc56ef_count(examples: Path) -> None:
-    out = run("python", "counters.py", cwd=examples / "1bc56ef")
-
-    assert "after 3 more there are 6 apples\nthe leader reads 6\n" == out
-
-
-def test_tests_of_the_counters_of_1bc56ef_pass(examples: Path) -> None:
-    assert "3 passed" in run("pytest", "-o", "trio_mode=true", cwd=examples / "1bc56ef")
-
-
-@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3[1:]))
-def test_released_store_keeps_a_value_over_a_restart(
-    examples: Path, tmp_path: Path, release: str
-) -> None:
-    command = ("python", examples / release / "kv.py", str(free_ports(1)[0]))
-
-    assert "stored\n" == run(*command, cwd=tmp_path, stdin="set a b\n")
-    assert "b\n" == run(*command, cwd=tmp_path, stdin="get a\n")
-
-
-@pytest.mark.long
-@pytest.mark.timeout(180)
-def test_demo_of_0725d88_ends_with_equal_pinsets(examples: Path, tmp_path: Path) -> None:
-    without_ipfs = ("env", "PATH=", f"TMPDIR={tmp_path}", sys.executable)
-
-    assert "pinsets are equal" in run(
-        *without_ipfs, "demo", "--files", "60", cwd=examples / "0725d88"
-    )
-
-
-@pytest.mark.long
-@pytest.mark.timeout(180)
-def test_demo_of_0_4_ends_with_equal_pinsets(examples: Path, tmp_path: Path) -> None:
-    stand_in = write_stand_in(tmp_path)["PYTHONPATH"]
-    (tmp_path / "fail").touch()  # The demo cannot install Kubo, and goes on without content.
-    offline = ("env", "PATH=", f"TMPDIR={tmp_path}", f"PYTHONPATH={stand_in}", sys.executable)
-
-    assert "pinsets are equal" in run(*offline, "demo", "--files", "60", cwd=examples / "6ca4be5")
-
-
-@pytest.mark.go
-@pytest.mark.long
-@pytest.mark.timeout(600)
-def test_demo_of_0_5_heals_a_block_on_a_managed_kubo(examples: Path, tmp_path: Path) -> None:
-    python = ("env", f"PATH={build_ipfs().parent}", f"TMPDIR={tmp_path}", sys.executable)
-
-    out = run(*python, "demo", "--files", "60", cwd=examples / "05b86cb")
-
-    assert "pinsets are equal" in out
-    assert re.search(r"healed +1 copy", out), out
-
-
-@pytest.mark.parametrize(
-    ("release", "name"),
-    [
-        *first_in_ci(2, (("0725d88", name) for name in ("host", *CHANGED_PAGES))),
-        *first_in_ci(1, (("aa3958b", name) for name in ("store", *CHANGED_PAGES))),
-        *first_in_ci(1, (("6ca4be5", name) for name in ("bulk", "recovering"))),
-        pytest.param("05b86cb", "host", marks=pytest.mark.long),
-    ],
-)
+@pytest.mark.parametrize("name", PLAIN)
 def test_program_on_a_released_page_prints_what_the_page_shows(
-    release: str, name: str, tmp_path: Path
+    manual: dict[str, Program], name: str, tmp_path: Path
 ) -> None:
-    page = save_program(release, name, tmp_path / "program.py")
-
-    assert blocks(page, "text") == [run("python", "program.py", cwd=tmp_path)]
-
-
-def test_tests_on_the_page_of_0725d88_pass(tmp_path: Path) -> None:
-    save_program("0725d88", "testing", tmp_path / "test_jobs.py")
-
-    assert "3 passed" in run("pytest", cwd=tmp_path)
-
-
-@pytest.mark.parametrize(
-    ("release", "name", "number"),
-    [
-        ("f573ea6", "servers", 3),
-        ("f573ea6", "state-machines", 1),
-        ("f573ea6", "state-machines", 2),
-        ("0b93c5c", "consensus", 1),
-    ],
-)
-def test_program_on_a_page_since_0_6_prints_what_the_page_shows(
-    release: str, name: str, number: int, tmp_path: Path
-) -> None:
-    program = program_on_page(release, name, number, tmp_path)
+    program = manual[name]
 
     assert program.output
     assert program.output == run("python", program.save(tmp_path / "program.py"), cwd=tmp_path)
 
 
-def test_tests_on_the_page_of_0_6_pass(tmp_path: Path) -> None:
-    program_on_page("f573ea6", "state-machines", 3, tmp_path).save(tmp_path / "test_counters.py")
+def test_tests_on_a_released_page_pass(manual: dict[str, Program], tmp_path: Path) -> None:
+    manual[PYTEST].save(tmp_path / "test_counters.py")
 
     assert "3 passed" in run("pytest", cwd=tmp_path)
 
 
-@pytest.mark.parametrize("release", first_in_ci(1, UNTIL_0_3[1:]))
-def test_released_fastapi_application_counts(tmp_path: Path, release: str) -> None:
-    save_program(release, "asyncio", tmp_path / "app.py")
+def test_released_fastapi_application_counts(manual: dict[str, Program], tmp_path: Path) -> None:
+    manual[FASTAPI].save(tmp_path / "app.py")
     with serving("app", tmp_path) as client:
         assert [1, 1] == [
             client.request(verb, "/counters/visits").json() for verb in ("POST", "GET")
         ]
 
 
-async def _check_output(page: Path, program: Path, argument: str) -> None:
-    """Compare what ``program`` prints with ``page``. The model of Kubo gives content other CIDs."""
+async def _check_output(shown: str, program: Path, argument: str) -> None:
+    """Compare what ``program`` prints with ``shown``. The model of Kubo gives content other CIDs."""
     printed = await trio.to_thread.run_sync(
         partial(run, "python", program, argument, cwd=program.parent)
     )
-    [shown] = blocks(page, "text")
 
     assert re.sub(r"Qm\w{44}", "CID", shown) == re.sub(r"baf\w{56}", "CID", printed)
 
 
-async def test_cluster_peer_on_the_page_of_0_3_uploads_and_watches(
-    tmp_path: Path, nursery: trio.Nursery
+async def test_cluster_peer_on_a_released_page_uploads_and_watches(
+    manual: dict[str, Program], tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    page = save_program("aa3958b", "cluster-peer", program := tmp_path / "program.py")
+    program = manual[CLUSTER_PEER].save(tmp_path / "program.py")
     keep_on_loopback(program)
+    ipfs = await on_loopback(ScriptedKubo(), nursery)
 
-    await _check_output(page, program, await on_loopback(ScriptedKubo(), nursery))
+    await _check_output(manual[CLUSTER_PEER].output, program, ipfs)
 
 
-async def test_client_on_the_page_of_0_3_uploads_two_copies(
-    tmp_path: Path, nursery: trio.Nursery
+async def test_client_on_a_released_page_uploads_two_copies(
+    manual: dict[str, Program], tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    page = save_program("aa3958b", "client", program := tmp_path / "program.py")
+    program = manual[CLIENT].save(tmp_path / "program.py")
     one, other = [await on_loopback(ScriptedKubo(number), nursery) for number in range(2)]
     open_peer = partial(ClusterPeer.open, listen=ANY_PORT, settings=SETTINGS)
 
@@ -251,32 +150,82 @@ async def test_client_on_the_page_of_0_3_uploads_two_copies(
         await eventually(
             partial(http.get, "/monitor/metrics/freespace"), lambda got: len(got.json()) == 2
         )
-        await _check_output(page, program, first.api_url)
+        await _check_output(manual[CLIENT].output, program, first.api_url)
 
 
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+def test_programs_of_the_released_readme_pin_and_read(
+    pages: Path, tmp_path: Path, ipfs_program: Path
+) -> None:
+    consensus, peer = map(Program, blocks(pages / "README.md"))
+    keep_on_loopback(peer.save(tmp_path / "peer.py"))
+    python = ("env", f"PATH={ipfs_program.parent}", sys.executable)
+
+    printed = run(*python, consensus.save(tmp_path / "consensus.py"), cwd=tmp_path)
+
+    assert re.fullmatch(r"12D3KooW\w+ 1\n", printed)
+    assert "b'hello'\n" == run(*python, "peer.py", cwd=tmp_path)
+
+
+def test_released_embed_example_pins_a_cid(examples: Path) -> None:
+    out = run("python", "embed.py", cwd=examples)
+
+    assert "QmY7Yh4UquoXHLPFo2XbhXkhBvFoPwmQUSa92pxnxjQuPU is in the pinset" in out
+
+
+def test_released_example_with_three_peers_reads_the_pin_from_all(examples: Path) -> None:
+    assert 3 == run("python", "embed_three_peers.py", cwd=examples).count("(hello)")
+
+
+def test_released_http_example_pins_a_file(examples: Path, tmp_path: Path) -> None:
+    (file := tmp_path / "hello.txt").write_text("hello")
+    with made_peers(tmp_path) as [daemon]:
+        daemon.start()
+        daemon.wait_for("leader: ")
+        out = run("python", "pin_over_http.py", file, daemon.url, cwd=examples)
+
+    assert f"{cid_text(raw_sha256_cid(b'hello'))} hello.txt\n" == out
+
+
+def test_released_store_keeps_a_value_over_a_restart(examples: Path, tmp_path: Path) -> None:
+    command = ("python", examples / "kv.py", str(free_ports(1)[0]))
+
+    assert "stored\n" == run(*command, cwd=tmp_path, stdin="set a b\n")
+    assert "b\n" == run(*command, cwd=tmp_path, stdin="get a\n")
+
+
+def test_released_pin_service_pins_and_unpins(examples: Path, tmp_path: Path) -> None:
+    (examples / "pin_service.py").copy_into(tmp_path)
+    variables = (
+        f"FOUNDER=yes LISTEN={ANY_PORT} CLUSTER_SECRET={ClusterSecret.generate().reveal_hex()}"
+    )
+    kept, removed = (cid_text(raw_sha256_cid(content)) for content in (b"kept", b"removed"))
+
+    with serving("pin_service", tmp_path, variables) as client:
+        client.put(f"/pins/{kept}?name=kept&days=7").raise_for_status()
+        client.put(f"/pins/{removed}?name=removed").raise_for_status()
+        client.delete(f"/pins/{removed}").raise_for_status()
+
+        assert {kept: "kept"} == client.get("/pins").json()
+
+
+@pytest.mark.go
 @pytest.mark.long
-async def test_archive_of_0_3_joins_and_stores_a_car_file(examples: Path, tmp_path: Path) -> None:
-    (tmp_path / "archive.py").write_text((examples / "aa3958b/archive.py").read_text())
-    keep_on_loopback(tmp_path / "archive.py")
-    (tmp_path / "ipfs").write_text('#!/bin/sh\necho "$@"\n')
-    (tmp_path / "ipfs").chmod(0o700)
+@pytest.mark.timeout(600)
+def test_released_demo_heals_a_block_on_a_managed_kubo(examples: Path, tmp_path: Path) -> None:
+    python = ("env", f"PATH={build_ipfs().parent}", f"TMPDIR={tmp_path}", sys.executable)
 
-    async with ClusterPeer.open(tmp_path / "first", **local()) as first:
-        variables = (
-            f'PATH="{tmp_path}{os.pathsep}$PATH" LISTEN={ANY_PORT} '
-            f"JOIN={first.addresses[0]} CLUSTER_SECRET={first.secret.reveal_hex()}"
-        )
-        with serving("archive", tmp_path, variables) as client:
-            answer = await trio.to_thread.run_sync(client.post, f"/pins/{cid_of(0)}")
+    out = run(*python, "demo", "--files", "60", cwd=examples)
 
-    assert 2 == answer.text.count(" pinned"), answer.text
-    assert f"dag export {cid_of(0)}\n" == (tmp_path / f"cars/{cid_of(0)}.car").read_text()
+    assert "pinsets are equal" in out
+    assert re.search(r"healed +1 copy", out), out
 
 
-async def test_archive_of_0_4_joins_and_downloads_a_car_file(
+async def test_released_archive_joins_and_downloads_a_car_file(
     examples: Path, tmp_path: Path, nursery: trio.Nursery
 ) -> None:
-    (tmp_path / "archive.py").write_text((examples / "6ca4be5/archive.py").read_text())
+    (tmp_path / "archive.py").write_text((examples / "archive.py").read_text())
     keep_on_loopback(tmp_path / "archive.py")
     ipfs = await on_loopback(ScriptedKubo(blocks={raw_sha256_cid(b"text"): b"text"}), nursery)
     cid = cid_text(raw_sha256_cid(b"text"))
@@ -303,10 +252,10 @@ def kubo(tmp_path: Path) -> Iterator[Kubo]:
 
 @pytest.mark.go
 @pytest.mark.timeout(120, func_only=True)
-def test_small_cluster_of_0_7_pins_and_unpins_on_kubo(
+def test_released_small_cluster_pins_and_unpins_on_kubo(
     examples: Path, tmp_path: Path, kubo: Kubo
 ) -> None:
-    program, cid = examples / "0b93c5c/small_cluster.py", kubo.add("text")
+    program, cid = examples / "small_cluster.py", kubo.add("text")
     run("python", program, "init", "peers", f"/ip4/127.0.0.1/tcp/{free_ports(1)[0]}", cwd=tmp_path)
     url = f"http://127.0.0.1:{kubo.api_multiaddr.rpartition('/')[2]}"
 

@@ -14,7 +14,7 @@ import pytest
 import trio
 
 from keys import Identity
-from node import ClusterPeer, open_host
+from node import ClusterPeer, Consensus, open_host
 from node.config import Folder, load_config
 from node.errors import ExitCode
 from node.peers.clones import CloneCheck
@@ -31,15 +31,19 @@ from tests.project.compatibility.write_data import (
     ANY_PORT,
     COPY_TABLES,
     DAMAGED,
+    EXPIRED_NAME,
     FILES,
     LATE_FILES,
     LATE_PINS,
+    LOOSE_FILE,
+    NAMES,
     REMOVED,
     STORAGE_MAX,
     SYNCED_FILE,
     UPKEEP_TABLES,
     Shelf,
     cid_of,
+    found_by,
     hits_of,
     leftovers_of,
     listed_ipfs,
@@ -96,6 +100,11 @@ def data_since_0_6(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 @pytest.fixture(params=RELEASES[6:])
 def data_since_0_7(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
+    return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
+
+
+@pytest.fixture(params=RELEASES[7:])
+def data_since_0_8(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     return extract_fixture(f"data-of-{request.param}", tmp_path / "data")
 
 
@@ -498,6 +507,127 @@ def test_managed_kubo_of_a_release_returns_to_its_last_synced_files(
         assert SYNCED_FILE == run_ipfs(daemon, "files", "read", f"/{SYNCED_FILE}")
 
     assert "`ipfs files` has lost its last changes" in daemon.said()
+
+
+def test_data_of_0_8_has_all_that_the_release_added(tmp_path: Path) -> None:
+    data = extract_fixture("data-of-6f1cf11", tmp_path)
+    expected = _expected(data, "named")
+    pins = map(json.loads, (data / "named.jsonl").read_text().splitlines())
+    records = [json.loads(pin["metadata"]["raft-node-names"])["names"] for pin in pins]
+    shards = json.loads((data / "named/kubo/repo/raft-node.synced-shards").read_text())
+
+    assert [
+        ["for ever", EXPIRED_NAME],
+        ["single"],
+        ["yearly", "Zürich daily", "monthly"],
+    ] == sorted([name for name, _, _ in record] for record in records)
+    assert len(NAMES) == len({pin["timestamp"] for [pin] in expected["found"].values()})
+    assert {name: expiry or "0001-01-01T00:00:00Z" for name, (_, expiry) in NAMES.items()} == {
+        pin["name"]: pin["expire_at"] for [pin] in expected["found"].values()
+    }
+    assert Path(expected["loose_block"]).parent.name in shards
+    assert ["1"] == [path.name.split("-")[1] for path in data.glob("founded/raft/snapshots/*")]
+
+
+def _found_by_each_name(daemon: Daemon) -> dict[str, Any]:
+    return {name: found for name in (*NAMES, EXPIRED_NAME) if (found := found_by(daemon, name))}
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_each_name_of_a_release_has_its_date_and_expiry_and_keeps_its_content(
+    data_since_0_8: Path, tmp_path: Path
+) -> None:
+    found = _expected(data_since_0_8, "named")["found"]
+    cids = {name: pin["cid"] for name, [pin] in found.items()}
+
+    with (
+        _running_with_managed_kubo(data_since_0_8 / "named", tmp_path) as daemon,
+        daemon.http() as http,
+    ):
+        assert found == _found_by_each_name(daemon)
+        for name, (content, _) in NAMES.items():
+            assert content == http.get(f"/ipfs/{cids[name]}").content
+
+        # A write without a flag joins a record of the release, and a removal takes only its name.
+        http.post(f"/pins/{cids['single']}?name=second").raise_for_status()
+        for name in ("yearly", "monthly"):
+            removed = daemon.command("--host", daemon.url, "pin", "rm", "--name", name, cids[name])
+            assert 0 == removed.returncode, removed.stderr
+            del found[name]
+
+        assert found == _found_by_each_name(daemon)
+        assert [cids["single"]] == [pin["cid"] for pin in found_by(daemon, "second")]
+        assert NAMES["yearly"][0] == http.get(f"/ipfs/{cids['yearly']}").content
+
+
+def test_names_of_a_release_return_from_its_snapshot_and_log(
+    data_since_0_8: Path, tmp_path: Path
+) -> None:
+    folder = data_since_0_8 / "named"
+    shutil.rmtree(folder / "raft/pinset")
+    (folder / "peerstore").unlink()  # Other programs may use its ports by now.
+
+    with _daemon_in(folder, tmp_path) as daemon:
+        _pins_at_start(daemon)
+
+        assert _expected(data_since_0_8, "named")["found"] == _found_by_each_name(daemon)
+
+
+def test_names_of_a_release_return_from_its_backup_and_its_export(
+    data_since_0_8: Path, tmp_path: Path
+) -> None:
+    data = data_since_0_8
+    found = _expected(data, "named")["found"]
+
+    with made_peers(tmp_path) as [daemon]:
+        daemon.command("snapshot", "restore", str(data / "named.tar")).check_returncode()
+        _pins_at_start(daemon)
+        # The backup is older than the name "monthly".
+        assert found == _found_by_each_name(daemon) | {"monthly": found["monthly"]}
+        assert [] == found_by(daemon, "monthly")
+
+        daemon.command("pin", "import", str(data / "named.jsonl")).check_returncode()
+
+        assert found == _found_by_each_name(daemon)
+
+
+@pytest.mark.go
+@pytest.mark.timeout(120, func_only=True)
+@pytest.mark.usefixtures("ipfs_program")
+def test_synced_folders_of_a_release_hide_no_torn_block_in_a_copy_of_the_repository(
+    data_since_0_8: Path, tmp_path: Path
+) -> None:
+    folder = data_since_0_8 / "named"
+    block = folder / _expected(data_since_0_8, "named")["loose_block"]
+    block.write_bytes(bytes(block.stat().st_size))
+
+    # `raft-node.synced-shards` lists the block's folder, but the extracted one has another inode and ctime.
+    with _running_with_managed_kubo(folder, tmp_path) as daemon, daemon.http() as http:
+        cid = http.post("/add", files={"file": LOOSE_FILE}).raise_for_status().json()["cid"]
+
+        assert LOOSE_FILE == http.get(f"/ipfs/{cid}").content
+    assert LOOSE_FILE in block.read_bytes()
+
+
+async def test_first_pinset_of_a_release_is_in_the_folder_and_reaches_a_new_member(
+    data_since_0_8: Path, tmp_path: Path
+) -> None:
+    folder, names = data_since_0_8 / "founded", _expected(data_since_0_8, "founded")
+
+    async with (
+        Consensus.open([], open_host(folder / "key", ANY_PORT), folder / "raft") as founder,
+        open_host(tmp_path / "key", ANY_PORT) as host,
+        Consensus.open(None, host, tmp_path / "raft") as new,
+    ):
+        await founder.ready()
+        await founder.log_add_peer(host.get_addrs()[0])
+        await new.ready()
+
+        for member in (founder, new):
+            await member.wait_for_sync()
+            assert (4, names) == (len(names), {pin.cid_text: pin.name for pin in member.state()})
 
 
 def test_forked_peer_of_a_release_refuses_to_start_and_exports_its_pins(

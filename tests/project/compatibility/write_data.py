@@ -39,6 +39,14 @@ Since 0.7, each managed Kubo has ``raft-node.unsynced`` and ``raft-node.files-ro
                               was frozen, and killed after the operator had written ``LATE_FILES`` to its Kubo.
                               No sync covers their blocks. These are whole, and a test tears them.
 
+Since 0.8, there are three more::
+
+    named/, named.json      a sole peer with a managed Kubo, whose pins have the ``NAMES`` in ``raft-node-names``. The
+                            last two writes are only in its log. It was killed when it was idle, so
+                            ``raft-node.synced-shards`` lists each folder of its blocks.
+    named.tar, named.jsonl  a backup of that peer before those two writes, and an export after them
+    founded/, founded.json  a ``Consensus`` with a first pinset, which is the snapshot of entry 1, and with a later pin
+
 The keys and the secret in these files protect nothing.
 """
 
@@ -59,9 +67,9 @@ from typing import Any, Final
 import msgspec
 import trio
 
-from node import AsyncContentStore, ClusterPeer, open_host
+from node import AsyncContentStore, ClusterPeer, Consensus, open_host
 from node.config import Folder, load_config
-from pinstate import cid_text, parse_cid
+from pinstate import Pin, PinState, cid_text, parse_cid
 from raft_over_libp2p import Raft
 from raft_over_libp2p.replicated import Acquire, Add, CompareAndSet, Delete, Put, Store
 from tests.support.kubo import stocked
@@ -102,6 +110,18 @@ LATE_FILES: Final = {
 """What the operator of ``unsynced/`` wrote last. The root of "outgrown" was synced before, as a direct pin."""
 SYNCED_FILE: Final = "synced"
 """The name and the content of the only file below the last synced root of ``ipfs files`` in ``unsynced/``."""
+NAMES: Final = {
+    "yearly": (b"of three jobs", "2200-01-01T00:00:00Z"),
+    "single": (b"of one job", "2120-01-01T00:00:00Z"),
+    "Zürich daily": (b"of three jobs", "2100-01-01T00:00:00Z"),
+    "for ever": (b"outlives a name", None),
+    "monthly": (b"of three jobs", "2150-01-01T00:00:00Z"),
+}
+"""The content and the expiry of each living name in ``named/``, in the order of the writes."""
+EXPIRED_NAME: Final = "expired"
+"""The last name that was written in ``named/``. It shares the pin of "for ever", and has expired."""
+LOOSE_FILE: Final = b"synced, but not pinned"
+"""The content of a block in ``named/`` that no pin has."""
 
 
 class Shelf(AsyncContentStore):
@@ -437,6 +457,53 @@ async def _write_unsynced(scratch: Path, target: Path) -> None:
         await trio.to_thread.run_sync(_use_unsynced, daemon, target)
 
 
+def found_by(daemon: Daemon, name: str) -> list[dict[str, Any]]:
+    """Return the CID, name, date and expiry of each pin that a search for ``name`` finds."""
+    with daemon.http() as http:
+        page = http.get("/raft/search", params={"name": name}).raise_for_status().json()
+    fields = ("cid", "name", "timestamp", "expire_at")
+    return [{field: hit["pin"][field] for field in fields} for hit in page["hits"]]
+
+
+def _add_name(daemon: Daemon, name: str, content: bytes, expiry: dict[str, str]) -> None:
+    time.sleep(1.1)  # A date counts whole seconds, and each name needs its own.
+    with daemon.http() as http:
+        query = {"name": name, **expiry}
+        http.post("/raft/keep-names/add", params=query, files={"file": content}).raise_for_status()
+
+
+def _use_named(daemon: Daemon, target: Path) -> None:
+    daemon.environment = with_kubo()
+    init_again(daemon, ipfs="managed")
+    start_until_ready(daemon)
+    repository = daemon.folder / "kubo/repo"
+    run_ipfs(daemon, "add", "--pin=false", stdin=LOOSE_FILE)
+    [loose] = [p for p in repository.glob("blocks/*/*.data") if LOOSE_FILE in p.read_bytes()]
+    for name, (content, expiry) in NAMES.items():
+        if name == "monthly":
+            daemon.command("snapshot", "save", str(target / "named.tar")).check_returncode()
+        _add_name(daemon, name, content, {"expire-at": expiry} if expiry else {})
+    _add_name(daemon, EXPIRED_NAME, NAMES["for ever"][0], {"expire-in": "3s"})
+    until(lambda: not found_by(daemon, EXPIRED_NAME))
+    exported = daemon.command("pin", "ls", "--json")
+    exported.check_returncode()
+    (target / "named.jsonl").write_text(exported.stdout)
+
+    record = repository / "raft-node.synced-shards"
+    shards = {block.parent.name for block in repository.glob("blocks/*/*.data")}
+    until(lambda: record.exists() and shards <= json.loads(record.read_text()).keys(), within_s=180)
+    expected = {
+        "found": {name: found_by(daemon, name) for name in NAMES},
+        "loose_block": str(loose.relative_to(daemon.folder)),
+    }
+    _kill_and_keep(daemon, target / "named", expected)
+
+
+async def _write_named(scratch: Path, target: Path) -> None:
+    with made_peers(scratch) as [daemon]:
+        await trio.to_thread.run_sync(_use_named, daemon, target)
+
+
 def start_until_led(daemon: Daemon) -> None:
     """Start a daemon, and wait until it has a leader."""
     daemon.start()
@@ -541,6 +608,18 @@ async def _write_embedded(folder: Path, target: Path) -> None:
     (target / "embedded.json").write_text(json.dumps({"names": names, "store": sorted(shelf.cids)}))
 
 
+async def _write_founded(folder: Path, target: Path) -> None:
+    *first, later = (Pin.of(cid_of(number), name=f"Zürich {number}") for number in range(4))
+    host = open_host(folder / "key", ANY_PORT)
+    async with Consensus.open([], host, folder / "raft", PinState(first)) as consensus:
+        await consensus.ready()
+        await consensus.log_pin(later)
+        # A shutdown would write a later snapshot.
+        shutil.copytree(folder, target / "founded")
+        names = {pin.cid_text: pin.name for pin in consensus.state()}
+    (target / "founded.json").write_text(json.dumps(names))
+
+
 def state_of(store: Store) -> Any:
     """Return the contents of ``store`` as JSON values."""
     locks = store.locks
@@ -558,9 +637,11 @@ if __name__ == "__main__":
         _write_listed,
         _write_managed,
         _write_unsynced,
+        _write_named,
         _write_forked,
         _write_library,
         _write_embedded,
+        _write_founded,
     ):
         with tempfile.TemporaryDirectory() as temporary:
             trio.run(write, Path(temporary), Path(sys.argv[1]))

@@ -224,7 +224,7 @@ def test_small_cluster_keeps_its_content_when_a_folder_is_outdated_or_lost(
         peer.kill()
 
 
-@pytest.mark.parametrize("release", first_in_ci(1, ["main", "0b93c5c"]))
+@pytest.mark.parametrize("release", first_in_ci(1, ["main", "6f1cf11"]))
 def test_copy_of_the_test_with_go_passes_in_an_empty_folder(
     network: None, tmp_path: Path, release: str
 ) -> None:

@@ -1,7 +1,7 @@
 """A member of the last release and one of this release work on each other's content.
 
 Their IPFS daemons cannot reach each other, so each block travels through the members' own methods.
-``make test-long`` also runs members of 0.6 and 0.5, and a member of 0.4, which asks for CAR files in another way
+``make test-long`` also runs members of 0.5 to 0.7, and a member of 0.4, which asks for CAR files in another way
 and cannot keep options.
 """
 
@@ -24,6 +24,7 @@ pytestmark = pytest.mark.ipfs_cluster
 _RELEASE_0_4 = pytest.param("6ca4be5", marks=pytest.mark.long)
 _RELEASE_0_5 = pytest.param("05b86cb", marks=pytest.mark.long)
 _RELEASE_0_6 = pytest.param("f573ea6", marks=pytest.mark.long)
+_RELEASE_0_7 = pytest.param("0b93c5c", marks=pytest.mark.long)
 _SAVE_CAR = """
 import node, sys
 assert "/release/" in node.__file__
@@ -32,7 +33,9 @@ with node.ClusterClient(sys.argv[1]) as client:
 """
 
 
-@pytest.fixture(scope="module", params=[RELEASES[-1], _RELEASE_0_4, _RELEASE_0_5, _RELEASE_0_6])
+@pytest.fixture(
+    scope="module", params=[RELEASES[-1], _RELEASE_0_4, _RELEASE_0_5, _RELEASE_0_6, _RELEASE_0_7]
+)
 def cluster(
     network: None, tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
 ) -> Iterator[Cluster]:
