@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+MAX_SHOWN_NAMES: Final = 16
+"""A message or a search lists this many names of one pin, which can have over a thousand."""
 _DIRECTIONS: Final = r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069"
 """Unicode's marks of direction. They are invisible, and reorder the text around them, also other columns."""
 _CONTROL: Final = re.compile(rf"[\x00-\x1f\x7f-\x9f{_DIRECTIONS}]")
@@ -40,5 +42,7 @@ def json_text(value: object, *, indent: int | None = None) -> str:
 
 
 def quoted_names(names: Iterable[str]) -> str:
-    """Return names in quotes, so that an empty one shows, and a comma in one does not mislead."""
-    return ", ".join(map(json_text, names))
+    """Return the first names in quotes, so that an empty one shows, and a comma does not mislead."""
+    texts = list(names)
+    more = f" and {len(texts) - MAX_SHOWN_NAMES} more" if texts[MAX_SHOWN_NAMES:] else ""
+    return ", ".join(map(json_text, texts[:MAX_SHOWN_NAMES])) + more

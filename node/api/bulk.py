@@ -21,7 +21,8 @@ from node import limits
 from node.api.batches import Batches
 from node.api.calls import Calls
 from node.api.errors import ClusterError, InvalidRequest, NotDone, Unsupported
-from node.api.pin_lists import groups, removal_of
+from node.api.pin_lists import ONLY_NAME, groups
+from node.api.pin_names import names_of
 from node.api.pin_query import (
     EXPIRE_IN,
     CIDLike,
@@ -85,10 +86,13 @@ class BulkCalls(Calls):
         failure is in the outcome of an item.
 
         The options are those of :meth:`pin`, and ``timeout_s`` applies to each item. A CID that is pinned
-        already keeps the options that are not given, but ``mode`` always applies. A path replaces all
-        options, as in :meth:`pin`. An item that is a ``Pin`` has its own name and metadata. Its
-        replication factors, expiry and origins apply unless the call has that option, and a direct
-        ``Pin`` stays direct. A pinned CID keeps its date, unless it gets a new mode, expiry or ``holders``.
+        already keeps its names. ``name`` keeps the options that are not given, but ``mode`` always applies.
+        A call with options and no name could be an edit or a second job, so it is refused for a CID that is
+        pinned only under other names. A path is pinned as by :meth:`pin`.
+
+        An item that is a ``Pin`` has its own name and metadata. Its replication factors, expiry and origins
+        apply unless the call has that option, and a direct ``Pin`` stays direct. A pinned CID keeps its
+        date, unless it gets a new name, mode, expiry or ``holders``.
         """
         given = checked_fields(
             name, replication, holders, metadata, expire_in_s, origins, keep_names=keep_names
@@ -105,7 +109,7 @@ class BulkCalls(Calls):
         """Remove the pin of each of ``items`` while you iterate, as :meth:`pin_many` adds them.
 
         A CID that is not in the pinset has the outcome ``not-done``, with the error :class:`NotFound`.
-        If a pin keeps its names, a hit of a search by name, or the hit's ``pin``, removes only that name.
+        A ``Pin`` or a hit of a search removes only its name, as in :meth:`unpin`.
         """
         return self._change_many("DELETE", items, _fields_to_unpin, timeout_s)
 
@@ -180,9 +184,17 @@ def _fields_to_pin(common: PinFields, item: object) -> PinFields:
     return {key: own[key] for key in applies if applies[key]} | fields | direct
 
 
-def _fields_to_unpin(item: object) -> PinFields:
+def name_to_remove(item: object) -> str | None:
+    """Return the only name of an ordinary pin or a hit from the cluster. ``Pin.of`` gives no timestamp."""
     pin = item.pin if isinstance(item, SearchHit) else item
-    return removal_of(checked_path(item), pin.metadata if isinstance(pin, Pin) else None)
+    if not (isinstance(pin, Pin) and pin.type == PinType.DATA and pin.timestamp):
+        return None
+    return pin.name if len(names_of(pin)) == 1 else None
+
+
+def _fields_to_unpin(item: object) -> PinFields:
+    cid, name = checked_path(item), name_to_remove(item)
+    return {"cid": cid} if name is None else {"cid": cid, ONLY_NAME: name}
 
 
 def _checked(fields_of: Callable[[object], PinFields], item: object) -> PinFields | ClusterError:

@@ -14,13 +14,13 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import aclosing, contextmanager
+from contextlib import aclosing, contextmanager, suppress
 from datetime import date
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from node.api.bulk import BulkCalls
+from node.api.bulk import BulkCalls, name_to_remove
 from node.api.calls import reading
 from node.api.content_calls import ContentCalls
 from node.api.errors import (
@@ -33,8 +33,9 @@ from node.api.errors import (
 )
 from node.api.events import Event
 from node.api.known_files import KnownFiles
-from node.api.pin_names import keeps_names, names_of
+from node.api.pin_names import has_record, names_of, seen_as
 from node.api.pin_query import (
+    SHOW_PIN,
     CIDLike,
     MemberLike,
     checked_address,
@@ -56,6 +57,7 @@ from node.api.waiting import FIRST_POLL_S, LAG_S, PART_TYPES, Waiter
 from node.errors import Cause
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import Pin, PinMode, PinType
+from pinstate.pin_json import pin_from_json
 
 if TYPE_CHECKING:
     from keys.peer_id import PeerMultiaddr
@@ -97,7 +99,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     ) -> Pin:
         """Pin content that IPFS can find, and return the committed pin.
 
-        An earlier pin of the CID is replaced, unless this call or an earlier one has ``keep_names``.
+        An earlier pin of the CID keeps its names, and gets ``name`` as well. The result has the date and the
+        expiry of ``name``. Only the pin's only name can lower its replication factors.
 
         Args:
             cid: A CID, or a path such as ``/ipfs/CID/a/b`` or ``/ipns/NAME``.
@@ -112,13 +115,13 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             adopt: Hand the copy that this member's Kubo or store already has over to the cluster, so
                 that an unpin removes it. A client asks only its first address, and needs the role
                 ``admin``.
-            keep_names: Let the pin keep its names, now and in later writes, and give it ``name`` as well.
-                Each name has its own date and expiry, and the content stays until the last one goes.
+            keep_names: Refuse a daemon that cannot keep the pin's names, such as a Go daemon.
             wait: Return only when the minimum number of holders store the content, or all for -1.
             timeout_s: For the whole call.
 
         Raises:
-            NotDone: with ``adopt``, also if the member has no such copy.
+            NotDone: without ``name``, also if the CID is pinned under a name with more copies or for
+                longer. With ``adopt``, also if the member has no such copy.
             Unsupported: with ``adopt`` or ``keep_names``, the daemon is a Go peer or of an earlier release.
             WaitFailed: the pin is committed, but too many holders failed or the time is over.
 
@@ -135,7 +138,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             raise InvalidRequest(f"adopt must be a bool, not {type(adopt).__name__}")
         deadline = self._deadline(timeout_s, is_long=wait)
         commit = self._adopt if adopt else self._pin
-        pin = await commit(checked_path(cid), query, self._call_s(timeout_s))
+        pin = seen_as(await commit(checked_path(cid), query, self._call_s(timeout_s)), name)
         if wait:
             await self._wait_until_pinned(pin, deadline)
         return pin
@@ -168,7 +171,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         A warning is logged if entries are left out, and if the file or folder at a ``Path`` is empty.
 
         ``cid_version`` is 0 or 1. With ``car``, the content is a CAR file with a whole DAG, and its root is
-        pinned. The other arguments are those of :meth:`pin`.
+        pinned. The other arguments are those of :meth:`pin`, but an upload never lowers a replication
+        factor or shortens a life.
 
         With ``skip_unchanged``, a folder's files are not read if their size, inode and times are those of its
         last such upload. The CID is that of a whole upload. The number of skipped files is logged as INFO.
@@ -185,7 +189,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         )
         if cid_version not in {0, 1}:
             raise InvalidRequest(f"cid_version must be 0 or 1, not {cid_version!r:.40}")
-        query["cid-version"] = str(int(cid_version))
+        query |= {"cid-version": str(int(cid_version)), SHOW_PIN: "true"}
         if skip_unchanged and (car or not isinstance(content, os.PathLike)):
             raise InvalidRequest("skip_unchanged needs the Path of a folder, and no CAR")
         if car:
@@ -202,7 +206,10 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         with _after_commit(Pin.of(parse_cid(root), name=name, metadata=metadata), "added"):
             if isinstance(content, os.PathLike):
                 await self._run_blocking(partial(log_warnings, parts, added.empty_parts))
-            pin = await self._read_back(root, query, deadline)
+            if shown := added.lines[-1].get("pin"):
+                pin = pin_from_json(shown)
+            else:  # Daemons of Go and of 0.8 do not show it.
+                pin = seen_as(await self._read_back(root, query, deadline), name)
         if wait:
             await self._wait_until_pinned(pin, deadline)
         return pin
@@ -219,7 +226,8 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
         """Remove the pin of a CID or IPFS path, and return it.
 
         With ``name``, remove only that name, and return the pin with that name's date and expiry. The
-        content stays while the pin has other names; :meth:`get` then still finds it.
+        content stays while the pin has other names; :meth:`get` then still finds it. A ``Pin`` that
+        :meth:`pin`, :meth:`add` or a search by name has returned also stands for only its name.
 
         With ``wait``, return only when each member reports that it no longer holds the content, unless
         another name keeps it.
@@ -243,7 +251,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
             parts = await waiter.sharded_parts([path]) if wait else set()
         call_s = min(self._call_s(timeout_s), self._left_s(deadline))
         if name is None:
-            pin, stays = await self._unpin(path, call_s, force=force), False
+            pin, stays = await self._unpin_item(cid, path, call_s, force=force)
         else:
             pin, stays = await self._unpin_name(path, checked_text("name", name), call_s)
         if wait and not stays:
@@ -494,6 +502,14 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
     # -- what the methods above share
 
+    async def _unpin_item(
+        self, item: CIDLike, path: str, timeout_s: float, *, force: bool
+    ) -> tuple[Pin, bool]:
+        if not force and (name := name_to_remove(item)) is not None:
+            with suppress(Unsupported):  # A Go daemon can only remove the whole pin.
+                return await self._unpin_name(path, name, timeout_s)
+        return await self._unpin(path, timeout_s, force=force), False
+
     async def _find(self, cid: str, timeout_s: float, *, is_local: bool) -> Pin | None:
         try:
             return await self._read(partial(self._get, cid), {}, timeout_s, is_local=is_local)
@@ -599,8 +615,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     # -- What a subclass provides. Each primitive does what the named route of the HTTP API does. It
     # raises only the errors of ``node.api.errors``, and ends after ``timeout_s``. That is above 0, and
     # at most ``MAX_OPERATION_TIMEOUT_S`` except for ``_add``. CIDs and peer IDs are well-formed. The
-    # options in ``query`` have IPFS Cluster's names, and the primitive must check their values. With
-    # ``KEEP_NAMES`` in ``query``, the route is that of ``route_of``.
+    # options in ``query`` have IPFS Cluster's names, and the primitive must check their values.
 
     @abstractmethod
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
@@ -679,7 +694,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
 def _has_options(pin: Pin, query: Mapping[str, str]) -> bool:
     """Tell whether ``pin`` has the name, the replication factors and the metadata that ``query`` gives."""
-    if keeps_names(pin):  # Another name may have written last, or may need more copies.
+    if has_record(pin):  # Another name may have written last, or may need more copies.
         return query.get("name", "") in names_of(pin)
     stored = {
         "name": pin.name,

@@ -24,7 +24,7 @@ from node.api.errors import (
     error_of,
 )
 from node.api.pin_names import sole_name
-from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, PinFields, query_of
+from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, KEEP_OPTIONS, PinFields, query_of
 from node.errors import Cause, ExitCode
 
 Sender: TypeAlias = Callable[[Sequence[PinFields]], AsyncGenerator[ClusterError | None]]
@@ -39,7 +39,7 @@ ONLY_NAME: Final = "only_name"
 UNCHANGED_PATH: Final = "/raft/unchanged-pins"
 """Removes pins only if they are as listed. It is a route of its own, because a Go daemon or an earlier
 release would ignore a condition in ``DELETE /pins``."""
-_IN_URL: Final = (EXPIRE_IN, KEEP_NAMES)
+_IN_URL: Final = (EXPIRE_IN, KEEP_NAMES, KEEP_OPTIONS)
 """The fields that apply to a whole request."""
 
 
@@ -57,19 +57,20 @@ def line_of(pin: PinFields) -> bytes:
     return json.dumps({name: pin[name] for name in pin if name not in _IN_URL}).encode() + b"\n"
 
 
-def removal_of(cid: str, metadata: object) -> PinFields:
-    """Return the line that removes a listed pin. For a hit of a search by name, it removes only that name."""
-    name = sole_name(cid, metadata)
+def removal_of(cid: str, listed: Mapping[str, object]) -> PinFields:
+    """Return the line that removes a ``listed`` pin. If that has one name, only that name goes."""
+    name = sole_name(listed)
     return {"cid": cid} if name is None else {"cid": cid, ONLY_NAME: name}
 
 
 def request_of(method: str, group: Sequence[PinFields]) -> tuple[dict[str, str], bytes]:
-    """Return the query and the body of ``POST /pins`` or ``DELETE /pins``; see also ``route_of``."""
+    """Return the query and the body of ``POST /pins`` or ``DELETE /pins``."""
     dates = {KEEP_DATES: "true"} if method == "POST" else {}
-    return query_of(_in_url(group[0])) | dates, b"".join(map(line_of, group))
+    return query_of(in_url(group[0])) | dates, b"".join(map(line_of, group))
 
 
-def _in_url(pin: PinFields) -> PinFields:
+def in_url(pin: PinFields) -> PinFields:
+    """Return the fields of ``pin`` that apply to its whole request."""
     return {name: pin.get(name) for name in _IN_URL}
 
 
@@ -91,7 +92,7 @@ def groups(pins: Sequence[PinFields]) -> Iterator[list[PinFields]]:
         if group and (
             is_path(pin)
             or is_path(group[0])
-            or _in_url(pin) != _in_url(group[0])
+            or in_url(pin) != in_url(group[0])
             or by_cid.get(pin["cid"], pin) != pin
         ):
             yield group

@@ -41,10 +41,13 @@ KEEP_OPTIONS_PATH: Final = "/raft/keep-options"
 CHECKED_ADD_PATH: Final = "/raft/add"
 """Works like ``/add``. A Go peer lacks it, and would pin a CAR whose DAG is incomplete."""
 KEEP_NAMES_PATH: Final = "/raft/keep-names"
-"""The routes below this path add or remove one name of a pin, and keep its others (``pin_names``)."""
+"""The routes below this path work like those without it. A daemon that cannot keep names lacks them."""
 KEEP_NAMES: Final = "keep-names"
-"""The key in a pin's fields or query for which :func:`route_of` takes that path. No peer reads the key,
-because Go peers and earlier releases would ignore it, and would replace the name."""
+"""The key in a pin's fields or query that demands a daemon which keeps names. It rules out an edit."""
+KEEP_OPTIONS: Final = "keep-options"
+"""The key in a pin's fields or query that asks for an edit, as ``KEEP_OPTIONS_PATH`` does."""
+SHOW_PIN: Final = "show-pin"
+"""The parameter that asks for the committed pin in the last line of an upload."""
 SHOW_REPLACED: Final = "show-replaced"
 """The parameter that asks which options of a stored pin the request has replaced."""
 
@@ -58,12 +61,8 @@ _QUERY_NAMES: Final = {
     "user_allocations": "user-allocations",
     "origins": "origins",
     KEEP_NAMES: KEEP_NAMES,
+    KEEP_OPTIONS: KEEP_OPTIONS,
 }
-
-
-def route_of(path: str, options: Mapping[str, object]) -> str:
-    """Return the API's ``path``, or its counterpart if the fields or the query have ``KEEP_NAMES``."""
-    return KEEP_NAMES_PATH + path.removeprefix("/raft") if options.get(KEEP_NAMES) else path
 
 
 def query_of(fields: PinFields) -> dict[str, str]:

@@ -35,7 +35,6 @@ from node.cli.pin_options import (
     fields_for,
     fields_of,
     pin_options,
-    request_for,
     tell_other_names,
     warn_of_replaced,
     warn_of_unused_allocations,
@@ -162,8 +161,8 @@ def add_command(
     Without --name or --keep-options, the pin is named after its files or folders. --name "" gives it no name.
     A warning tells if other content has that name.
 
-    If that CID is pinned already, all its options are replaced, unless you give --keep-options. With
-    --keep-names, the pin keeps its name and gets yours as well, so that several jobs can store one content.
+    If that CID is pinned already, it keeps its names, its copies and its life, and gets your name as well.
+    Only `raft-node pin add` can take copies or time away.
     """
     _check_paths(paths, flags)
     flags["wrap_with_directory"] = flags["wrap_with_directory"] or len(paths) > 1
@@ -228,7 +227,7 @@ def _send(
         body = Upload(parts, client.daemons.transport.run_blocking, advance)
         # The changed files go first, without a pin. After them, Ctrl-C must not report a change as done.
         is_probe = "no-pin" in query and not flags["no_pin"]
-        lines = client.upload(*request_for(path, dict(query), flags), body, is_probe=is_probe)
+        lines = client.upload(path, query, body, is_probe=is_probe)
     return Added(lines, body.empty_parts, body.stamps)
 
 
@@ -256,11 +255,16 @@ def _warn_of_options(
 ) -> None:
     """Warn if the upload has replaced options of a pin, or if options had no effect."""
     for item in added:
-        warn_of_replaced(item, flags)
+        warn_of_replaced(item)
     if flags["allocations"] and added and not flags["no_pin"]:
         with suppress(NodeError):  # The pin is added all the same.
             warn_of_unused_allocations(find_pin(client, added[-1]["cid"]) or {}, flags)
     is_new = not (flags["no_pin"] or any("replaced" in item for item in added))
+    if kept := added and added[-1].get("kept"):
+        warn(
+            f"{added[-1]['cid']} was pinned already, and an upload takes nothing away. So the pin keeps "
+            f"its {', '.join(kept)}. `raft-node pin add` with the pin's only name can change that"
+        )
     if flags["keep_options"] and added and is_new:
         warn(
             f"{added[-1]['cid']} is a new pin, so no options were kept. To heal an older pin, "

@@ -116,7 +116,7 @@ class ListChange:
             if entry.position > self._skip:
                 fields = self._defaults | entry.fields
                 if self._is_removal:
-                    fields |= removal_of(fields["cid"], entry.unread_metadata)
+                    fields |= removal_of(fields["cid"], entry.unread)
                 if "expire_at" in entry.fields or EXPIRE_IN not in self._defaults:
                     fields.pop(EXPIRE_IN, None)
                 else:

@@ -18,8 +18,9 @@ from starlette.datastructures import QueryParams
 from node import limits
 from node.api import pin_names
 from node.api.errors import ClusterError
-from node.api.pin_lists import ONLY_NAME, line_of
-from node.api.pin_query import EXPIRE_IN, KEEP_NAMES, query_of
+from node.api.pin_lists import ONLY_NAME, in_url, line_of
+from node.api.pin_merging import NameRefused, merged
+from node.api.pin_query import EXPIRE_IN, query_of
 from node.cli.cluster_clock import Clock
 from node.cli.console import warn
 from node.cli.pin_list import find_pin
@@ -134,9 +135,9 @@ def changes_of(
                 cid = entry.pin.cid_text
                 old = pinset.get(cid)
                 if is_removal and old and ONLY_NAME in entry.fields:
-                    yield _remove_name(entry, old, pinset, clock())
+                    yield _remove_name(entry, old, pinset, clock)
                     continue
-                if is_removal and old and (old.type in _PARTS or _has_several_names(old, clock)):
+                if is_removal and old and (old.type in _PARTS or len(pin_names.names_of(old)) > 1):
                     yield Change("refused", entry.line, cid, old.name, {}, {})
                     continue
                 new = None if is_removal else _pin_after(entry, old, clock)
@@ -146,16 +147,12 @@ def changes_of(
         raise NodeError(f"cannot keep the pinset in TMPDIR or /var/tmp: {error}") from error
 
 
-def _remove_name(entry: Entry, old: Pin, pinset: _Pinset, now_ns: int) -> Change:
-    name = entry.fields[ONLY_NAME]
-    view = next((each for each in pin_names.views(old, now_ns) if each.name == name), None)
+def _remove_name(entry: Entry, old: Pin, pinset: _Pinset, clock: Clock) -> Change:
+    name, now_ns = entry.fields[ONLY_NAME], clock() if pin_names.has_record(old) else 0
+    view = pin_names.seen_as(old, name) if name in pin_names.names_of(old, now_ns) else None
     if view:
         pinset.put(old.cid_text, pin_names.without_name(old, name, now_ns))
     return Change("removed" if view else "unchanged", entry.line, old.cid_text, name, {}, {}, view)
-
-
-def _has_several_names(pin: Pin, clock: Clock) -> bool:
-    return pin_names.keeps_names(pin) and len(pin_names.names_of(pin, clock())) > 1
 
 
 class _Pinset:
@@ -204,23 +201,23 @@ def _pin_after(entry: Entry, stored: Pin | None, clock: Clock) -> Pin:
         replication_factor_min=most or (stored or _NO_PIN).replication_factor_min,
         replication_factor_max=least or (stored or _NO_PIN).replication_factor_max,
     )
-    query = QueryParams(query_of({EXPIRE_IN: fields.get(EXPIRE_IN)}))
+    query = QueryParams(query_of(in_url(fields)))
     try:
-        if query:
+        if EXPIRE_IN in fields:
             given = pin_options(query, defaults=ReplicationFactors(), now_ns=clock())
-            options = options.replace(expire_at=given.expire_at)
+            options = options.replace(expire_at=given.expire_at, timestamp=given.timestamp)
         pin = pin_of_json(fields | {"cid": _ANY_CID}, options)
         pin = pin.replace(cid=entry.pin.cid)
-        if fields.get(KEEP_NAMES):
-            pin = pin_names.keeping_names(pin)
-        # The clock asks the members, and a pin without a record needs no time here.
-        now_ns = clock() if any(map(pin_names.keeps_names, (pin, stored))) else 0
+        # The clock asks the members, and a new pin without a record needs no time here.
+        now_ns = clock() if stored or pin_names.has_record(pin) else 0
         if stored and not fields.get("type"):
-            pin = with_given_options(stored, pin, fields, query, now_ns)
-        if pin.expire_at and pin != stored and not query:
+            pin = with_given_options(pin_names.without_expired(stored, now_ns), pin, fields, query)
+        if pin.expire_at and pin != stored and EXPIRE_IN not in fields:
             check_expiry(pin, clock())
-        pin = pin_names.merged(pin, stored, now_ns, now_ns, listed=entry.pin)
-    except (APIError, pin_names.NameRefused) as error:
+        pin = merged(pin, stored, now_ns, now_ns, listed=entry.pin)
+    except NameRefused as error:
+        raise PinListError(entry.line, f"{fields['cid']}: {error}") from None
+    except APIError as error:
         raise _refusal(entry, str(error)) from None
     if stored and stored.type != pin.type:
         raise _refusal(entry, "it is pinned as a part of a sharded pin")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
@@ -25,7 +26,6 @@ from node.cli.pin_options import (
     fields_for,
     fields_of,
     pin_options,
-    request_for,
     tell_other_names,
     warn_of_replaced,
     warn_of_unused_allocations,
@@ -104,13 +104,14 @@ def pin_add(options: Options, *, items: tuple[str, ...], **flags: object) -> Non
     Returns when a majority of the voters has the pin on disk, and prints how many peers hold the content
     by then. With --wait, it returns when as many peers as --wait-limit hold the content.
 
-    If a CID is pinned already, all its options are replaced, unless you give --keep-options. With
-    --keep-names, the pin keeps its name and gets yours as well, so that several jobs can store one content.
+    If a CID is pinned already, it keeps its names, and gets yours as well. To lower its replication
+    factors or shorten its life, give the name that it has.
 
     A peer never removes a pin that you made with `ipfs add` or `ipfs pin add`, unless you adopt it at
     that peer. --adopt needs the role admin.
 
-    With -, read a list from standard input, as `raft-node pin import` does. That always keeps options.
+    With -, read a list from standard input, as `raft-node pin import` does. Its entries change
+    only the options that they give.
     """
     fields = fields_of(flags)
     if flags["adopt"] and "-" in items:
@@ -153,7 +154,7 @@ def pin_rm(options: Options, *, items: tuple[str, ...], **flags: object) -> None
     The peers then remove the content from their IPFS daemons. With --wait, this command waits for
     that. With -, read a list from standard input, in any form that `raft-node pin import` reads.
 
-    A pin that has several names (see --keep-names) is removed only with --force. With --name, this removes
+    A pin that has several names is removed only with --force. With --name, this removes
     one name, and the content goes with its last name.
 
     With --name and --keep-last, this lists the versions of that name, and removes the older ones. It
@@ -195,7 +196,7 @@ def pin_update(options: Options, *, old: str, new: str, **flags: object) -> None
     """Pin the CID or IPFS path NEW with the options and at the peers of the pinned CID OLD.
 
     This is fast if both have much content in common. OLD stays pinned. If OLD has several names, NEW
-    gets only the one that you give with --name.
+    gets only the one that you give with --name. A new name inherits no expiry.
     """
     with options.client() as client:
         query = query_of(fields_of(flags)) | {"pin-update": old}
@@ -214,8 +215,8 @@ def pin_import(options: Options, *, file: BinaryIO, **flags: object) -> None:
     `ipfs-cluster-ctl pin ls`. The whole list is checked before the first pin is sent. Indirect and expired
     pins are skipped and counted.
 
-    A CID that is pinned already keeps the options that the list does not give. An exported pin gives
-    all options. Parts of sharded pins are refused.
+    A CID that is pinned already keeps its names, and the options that the list does not give. An exported
+    pin gives all options. Parts of sharded pins are refused.
 
     A pinned CID keeps its date, unless it gets a new mode, expiry or named holder. An exported pin that
     is absent gets its old date back.
@@ -274,13 +275,14 @@ def _change_each(
     parts = waiting.sharded_parts(client, items) if waits_for_removal else set()
     route = adopt_path if flags.get("adopt") else pin_path
     start = KEEP_NAMES_PATH if method == "DELETE" and "name" in query else ""
+    send = client.pin if method == "POST" else partial(client.change, method)
     if method == "POST":
         query = query | {SHOW_REPLACED: "true"}
     pins: list[PinFields] = []
     with undo_shown(client, pins if method == "DELETE" else [], options):
         for item in items:
             try:
-                pin = client.change(method, *request_for(start + route(item), query, flags))
+                pin = send(start + route(item), query)
             except Unreachable:
                 raise
             except ClusterError as error:
@@ -308,7 +310,7 @@ def _report_addition(
     client: JSONClient, pin: PinFields, flags: Mapping[str, Any], *, is_json: bool
 ) -> str:
     """Print the warnings about an added pin, and return its line."""
-    warn_of_replaced(pin, flags)
+    warn_of_replaced(pin)
     tell_other_names(pin, flags)
     warn_of_unused_allocations(pin, flags)
     text = f"added  {pin['cid']}"

@@ -12,14 +12,14 @@ import click
 import msgspec
 
 from node.api.errors import ClusterError
-from node.api.pin_names import NAMES_KEY, names_of
+from node.api.pin_names import NAMES_KEY, other_names, without_expired
 from node.api.search_query import MAX_HITS, SEARCH_PATH, HitInJSON, PageInJSON, search_query
 from node.cli.console import warn
 from node.cli.options import Options, api_options, combined
 from node.cli.pin_options import metadata_pair
 from node.cli.pin_table import PinTable
 from node.escaping import escape_controls, escape_json_controls, quoted_names
-from pinstate.pin_json import pin_from_json
+from pinstate.pin_json import pin_from_json, pin_to_json
 
 if TYPE_CHECKING:
     from node.client.json_client import JSONClient
@@ -157,12 +157,20 @@ def _print_pins(
         if is_json:
             _print_json(pins)
         else:
-            table.print([_pin_row(pin) for pin in pins])
-            hidden += _hidden_names(pins, is_told=bool(cids))
+            shown = list(map(_living, pins))
+            table.print([_pin_row(pin) for pin in shown])
+            hidden += _hidden_names(shown, is_told=bool(cids))
     if not is_json:
         table.print_count()
     if hidden and not cids:
         click.echo(f"{hidden} of these have further names, which `pin ls CID` shows", err=True)
+
+
+def _living(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return a pin that shows its longest-lived name. Release 0.8 has stored the last one instead."""
+    if NAMES_KEY not in (fields.get("metadata") or ()):
+        return fields
+    return pin_to_json(without_expired(pin_from_json(fields), 0))
 
 
 def _hidden_names(pins: _Batch, *, is_told: bool) -> int:
@@ -171,12 +179,9 @@ def _hidden_names(pins: _Batch, *, is_told: bool) -> int:
     for fields in pins:
         if NAMES_KEY in (fields.get("metadata") or ()):
             pin = pin_from_json(fields)
-            names = names_of(pin, time.time_ns())
-            count += bool(others := [name for name in names if name != pin.name])
+            count += bool(others := other_names(pin, pin.name, time.time_ns()))
             if others and is_told:
                 text = f"{pin.cid_text} is also named {quoted_names(others)}"
-                if pin.name not in names:
-                    text += f"; the name {quoted_names([pin.name])} has expired"
                 click.echo(escape_controls(text), err=True)
     return count
 

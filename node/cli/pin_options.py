@@ -10,12 +10,11 @@ import click
 from node.api.pin_query import (
     EXPIRE_IN,
     KEEP_NAMES,
-    KEEP_OPTIONS_PATH,
+    KEEP_OPTIONS,
     PinFields,
     checked_metadata,
     checked_text,
     factors_in,
-    route_of,
 )
 from node.api.without_loop import run_now
 from node.cli.console import warn
@@ -60,12 +59,12 @@ pin_options = combined(
     click.option(
         "--keep-options",
         is_flag=True,
-        help="If the CID is pinned already, change only the options that you give.",
+        help="Edit the pin that the CID has: change only the options that you give, and add no empty name.",
     ),
     click.option(
         "--keep-names",
         is_flag=True,
-        help="Let the pin keep its names, now and in later writes. The content stays until the last goes.",
+        help="Refuse a daemon that cannot keep the pin's other names, such as a Go daemon.",
     ),
 )
 """The options that ``add`` and ``pin add`` have in common."""
@@ -89,6 +88,7 @@ def fields_of(flags: Mapping[str, Any]) -> PinFields:
         "user_allocations": _list(flags.get("allocations")),
         "origins": _list(flags.get("origins")),
         KEEP_NAMES: flags.get("keep_names"),
+        KEEP_OPTIONS: flags.get("keep_options"),
     }
     return {name: value for name, value in fields.items() if value}
 
@@ -116,17 +116,6 @@ def warn_of_unused_allocations(pin: PinFields, flags: Mapping[str, Any]) -> None
         )
 
 
-def request_for(
-    path: str, query: dict[str, str], flags: Mapping[str, Any]
-) -> tuple[str, dict[str, str]]:
-    """Return the path and the query that obey ``--keep-names`` and ``--keep-options``."""
-    if not flags.get("keep_options"):
-        return route_of(path, query), query
-    if KEEP_NAMES in query:
-        return route_of(path, query), query | {"keep-options": "true"}
-    return KEEP_OPTIONS_PATH + path.removeprefix("/raft"), query
-
-
 def tell_other_names(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
     """Print the names that the pin has kept."""
     if others := answer.get("other_names"):
@@ -136,7 +125,7 @@ def tell_other_names(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> Non
         click.echo(escape_controls(text), err=True)
 
 
-def warn_of_replaced(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
+def warn_of_replaced(answer: Mapping[str, Any]) -> None:
     """Print the options that the request has replaced, with their old values."""
     if not (replaced := answer.get("replaced")):
         return
@@ -144,13 +133,6 @@ def warn_of_replaced(answer: Mapping[str, Any], flags: Mapping[str, Any]) -> Non
     for name, values in replaced.items():
         old, new = (json_text(values[age]) if values[age] else "none" for age in ("old", "new"))
         click.echo(escape_controls(f"  {name}: {old} -> {new}"), err=True)
-    if flags.get("keep_options") is False and replaced.keys() - fields_of(flags).keys():
-        click.echo("With --keep-options, a pin keeps the options that you do not give.", err=True)
-    if "name" in replaced:
-        click.echo(
-            "With --keep-names, `add` and `pin add` keep the old name and add the new one.",
-            err=True,
-        )
 
 
 def metadata_pair(text: str) -> tuple[str, str]:

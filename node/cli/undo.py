@@ -95,14 +95,13 @@ def _is_go(client: JSONClient) -> bool:
 def _command(pin: PinFields, pin_add: str) -> str:
     """Return the command that undoes the removal of one pin.
 
-    A single name is restored with ``--keep-names``, because its record in JSON would need backslashes.
+    A single name is given without its record, whose JSON would need backslashes.
     """
-    from node.api.pin_names import keeps_names, views, without_record
+    from node.api.pin_names import has_record, views, without_record
 
-    if keeps_names(stored := pin_from_json(pin)) and len(seen := views(stored)) == 1:
+    if has_record(stored := pin_from_json(pin)) and len(seen := views(stored)) == 1:
         shown = pin_to_json(without_record(seen[0]))
         pin = pin | {key: shown[key] for key in ("metadata", "timestamp")}
-        pin_add += " --keep-names"
     return f"echo {shlex.quote(_short_json(pin))} | {pin_add}"
 
 

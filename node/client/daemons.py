@@ -15,16 +15,19 @@ The failover keeps these invariants:
 7. A read passes over a daemon that says that it is not in sync, and returns there if all others fail.
 8. A call first waits in the queue for its kind, which counts towards its time. If the time ends there,
    the call is not done. A batch of a list has a separate time for that wait.
+9. A pin or an upload takes a route below ``KEEP_NAMES_PATH``, because a daemon of 0.8 keeps the pin's names
+   only there. It takes the plain route only at a daemon that has just shown that it lacks the other.
 """
 
 from __future__ import annotations
 
 import base64
+import math
 import re
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
@@ -40,7 +43,7 @@ from node.api.errors import (
     Unavailable,
     Unsupported,
 )
-from node.api.pin_query import KEEP_NAMES_PATH
+from node.api.pin_query import KEEP_NAMES, KEEP_NAMES_PATH, KEEP_OPTIONS
 from node.client.addresses import socket_path
 from node.client.answers import CONNECTION_ERRORS, Answer, Unanswered, Unreachable, reason
 from node.client.connections import SOCKET_PATH, Queue
@@ -58,6 +61,8 @@ _DAEMON_SHARE: Final = 0.5
 _READ_SHARE: Final = 0.6
 """After this part of the remaining time, a read goes to the next daemon. It exceeds the daemon's part."""
 _MIN_ATTEMPT_S: Final = 0.01
+_PLAIN_ROUTE_S: Final = 1.0
+"""A daemon that lacks ``KEEP_NAMES_PATH`` is not asked again for this long. No daemon starts in less."""
 _NOT_SENT: Final = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
@@ -83,6 +88,8 @@ class Call:
     """Whether the call concerns one member. It then goes only to the first address that was given."""
     is_probe: bool = False
     """Whether the call only has the form of a change, and cannot change the pinset."""
+    plain_path: str = ""
+    """Takes the place of ``path`` at a daemon that keeps no names, unless it is empty."""
 
     @staticmethod
     def of(method: str, path: str, query: Mapping[str, str] | None, timeout_s: float) -> Call:
@@ -93,6 +100,18 @@ class Call:
         query = query or {}
         daemon_s = timeout_s if method != "GET" or "consistency" in query else None
         return Call(method, path, query, timeout_s=timeout_s, daemon_s=daemon_s)
+
+    def keeping_names(self) -> Call:
+        """Return this pin, upload or list with the route that keeps the names of pins."""
+        needs_python = self.path.startswith("/raft/") or KEEP_NAMES in self.query
+        # ``ListRequests`` edits the pins of a Go daemon one by one.
+        needs_python |= KEEP_OPTIONS in self.query and self.path != "/pins"
+        return replace(
+            self,
+            path=KEEP_NAMES_PATH + self.path.removeprefix("/raft"),
+            query={KEEP_NAMES: "false", **self.query},
+            plain_path="" if needs_python else self.path,
+        )
 
     @property
     def queue(self) -> Queue:
@@ -153,6 +172,10 @@ class Daemons:
         self._on_response = on_response
         self._around_change = around_change
         self._first = 0
+        self._plain_until: dict[str, float] = {}
+        """Until when each daemon that lacks ``KEEP_NAMES_PATH`` gets the plain routes."""
+        self._take_uploads: set[str] = set()
+        """The daemons that have shown that they take uploads below ``KEEP_NAMES_PATH``."""
         self._is_closed = False
 
     @property
@@ -216,7 +239,9 @@ class Daemons:
             index, has_yielded = order.pop(0), False
             url = self.urls[index]
             needs_sync = call.method == "GET" and bool(order) and url not in failures
-            attempt = self._ask(url, call, read, left_s, is_last=not order, needs_sync=needs_sync)
+            attempt = self._ask_by_route(
+                url, call, read, left_s, is_last=not order, needs_sync=needs_sync
+            )
             try:
                 async with aclosing(attempt):
                     async for item in attempt:
@@ -238,6 +263,58 @@ class Daemons:
             if left_s < _MIN_ATTEMPT_S or not getattr(call.body, "can_restart", True):
                 break
         raise self._summary(failures)
+
+    async def _ask_by_route[T](
+        self,
+        url: str,
+        call: Call,
+        read: Callable[[Answer], AsyncGenerator[T]],
+        left_s: float,
+        **turn: bool,
+    ) -> AsyncGenerator[T]:
+        """Do as :meth:`_ask`, and obey invariant 9."""
+        now = self.transport.now
+        deadline = now() + left_s
+
+        def ask(call: Call) -> aclosing[AsyncGenerator[T]]:
+            left_s = max(deadline - now(), _MIN_ATTEMPT_S)
+            return aclosing(self._ask(url, call, read, left_s, **turn))
+
+        if not call.plain_path or now() >= self._plain_until.get(url, -math.inf):
+            try:
+                if call.plain_path and call.queue is Queue.UPLOAD:
+                    await self._check_route(url, call, left_s, **turn)
+                async with ask(call) as items:
+                    async for item in items:
+                        yield item
+            except Unsupported as error:
+                if not (call.plain_path and error.status == HTTPStatus.NOT_FOUND):
+                    raise
+                self._plain_until[url] = now() + _PLAIN_ROUTE_S
+                self._take_uploads.discard(url)
+                if not getattr(call.body, "can_restart", True):
+                    raise
+            else:
+                return
+        query = {key: value for key, value in call.query.items() if key != KEEP_NAMES}
+        async with ask(replace(call, path=call.plain_path, query=query)) as items:
+            async for item in items:
+                yield item
+
+    async def _check_route(self, url: str, call: Call, left_s: float, **turn: bool) -> None:
+        """Raise ``Unsupported`` if the daemon lacks the route of an upload. A pipe can be sent only once."""
+        if url in self._take_uploads:
+            return
+        left_s = min(left_s, limits.CLUSTER_CALL_S)
+        try:
+            async with aclosing(
+                self._ask(url, Call("GET", call.path), _nothing, left_s, **turn)
+            ) as items:
+                await anext(items, None)
+        except ClusterError as error:
+            if error.status != HTTPStatus.METHOD_NOT_ALLOWED:
+                raise
+        self._take_uploads.add(url)
 
     async def _ask[T](
         self,
@@ -353,6 +430,10 @@ class _UploadStream(httpx.SyncByteStream, httpx.AsyncByteStream):
 
     def __aiter__(self) -> AsyncIterator[bytes]:
         return aiter(self.upload)  # The async transport ends the wait for the answer by itself.
+
+
+async def _nothing(_answer: Answer) -> AsyncGenerator[None]:
+    yield None
 
 
 def adopt_path(item: str) -> str:

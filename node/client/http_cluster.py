@@ -19,7 +19,6 @@ from node.api.pin_query import (
     checked_cid,
     checked_seconds,
     checked_text,
-    route_of,
 )
 from node.api.results import (
     PeerInfo,
@@ -78,11 +77,11 @@ class HTTPCluster(HTTPContent, Cluster):
         await self._daemons.aclose()
 
     async def _pin(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        call = Call.of("POST", route_of(pin_path(path), query), query, timeout_s)
+        call = Call.of("POST", pin_path(path), query, timeout_s).keeping_names()
         return await self._daemons.fetch(call, _pin_of)
 
     async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        call = Call.of("POST", route_of(adopt_path(path), query), query, timeout_s)
+        call = Call.of("POST", adopt_path(path), query, timeout_s).keeping_names()
         return await self._daemons.fetch(replace(call, is_for_first=True), _pin_of)
 
     async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
@@ -108,14 +107,12 @@ class HTTPCluster(HTTPContent, Cluster):
         self, path: str, query: Mapping[str, str], body: Upload, timeout_s: float
     ) -> list[dict[str, Any]]:
         # A streamed answer would have its error in a trailer, which httpx drops.
-        call = Call.of(
-            "POST", route_of(path, query), {**query, "stream-channels": "false"}, timeout_s
-        )
+        call = Call.of("POST", path, {**query, "stream-channels": "false"}, timeout_s)
         daemon_s = min(self._timeout_s, limits.MAX_OPERATION_TIMEOUT_S)
         call = replace(
             call, body=body, content_type=body.content_type, headers=body.headers, daemon_s=daemon_s
         )
-        return await self._daemons.fetch(call, _added_of)
+        return await self._daemons.fetch(call.keeping_names(), _added_of)
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         call = Call.of("GET", f"/allocations/{cid}", query, timeout_s)

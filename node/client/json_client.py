@@ -71,6 +71,10 @@ class JSONClient:
             call = replace(call, body=json.dumps(body).encode(), content_type="application/json")
         return self._fetch(call, dict)
 
+    def pin(self, path: str, params: Mapping[str, str]) -> dict[str, Any]:
+        """Pin or adopt a CID, and return the JSON object in the answer."""
+        return self._fetch(self._call("POST", path, params).keeping_names(), dict)
+
     def stream(
         self,
         path: str,
@@ -118,7 +122,7 @@ class JSONClient:
         call = Call(
             "POST", path, params, body, body.content_type, headers=body.headers, timeout_s=math.inf
         )
-        return self._fetch(replace(call, is_probe=is_probe), list)
+        return self._fetch(replace(call, is_probe=is_probe).keeping_names(), list)
 
     def _call(self, method: str, path: str, params: Mapping[str, str] | None) -> Call:
         return Call.of(method, path, params, self.timeout_s)

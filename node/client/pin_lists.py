@@ -11,11 +11,11 @@ from node.api.pin_lists import Sent, change_group, failure_in_list, is_path, req
 from node.api.pin_query import (
     EXPIRE_IN,
     KEEP_NAMES,
+    KEEP_OPTIONS,
     PinFields,
     completed_fields,
     factors_in,
     query_of,
-    route_of,
 )
 from node.client.answers import Answer, Unreachable
 from node.client.daemons import MARGIN_S, Call, Daemons, pin_path
@@ -58,23 +58,26 @@ class ListRequests:
 
     def _call_for(self, pins: Sequence[PinFields]) -> Call:
         query, body = request_of(self.method, pins)
-        return Call(
+        call = Call(
             self.method,
-            route_of("/pins", query),
+            "/pins",
             query,
             body,
             timeout_s=self.timeout_s,
             pause_s=self.timeout_s + MARGIN_S,
             daemon_s=self.timeout_s * (_SHARE_OF_ONE if len(self.daemons.urls) > 1 else 1),
         )
+        return call.keeping_names() if self.method == "POST" else call
 
     async def _change_one(self, pin: PinFields) -> ClusterError | None:
         try:
             is_merged = self.method == "POST" and not is_path(pin)
+            if is_merged:  # Go lacks the option, so this client does its work.
+                pin = {key: pin[key] for key in pin if key != KEEP_OPTIONS}
             if wanted := await self._with_stored_options(pin) if is_merged else pin:
                 wanted = await with_factors_for_go(self.daemons, wanted, self.timeout_s)
-                path = route_of(pin_path(pin["cid"]), pin)
-                call = Call.of(self.method, path, query_of(wanted), self.timeout_s)
+                call = Call.of(self.method, pin_path(pin["cid"]), query_of(wanted), self.timeout_s)
+                call = call.keeping_names() if self.method == "POST" else call
                 await self.daemons.fetch(call, object_of)
         except Unreachable:
             raise

@@ -28,7 +28,7 @@ Invariants
    write with a condition works under any leader.
 7. A follower's copy of a pin can differ from the leader's even after a sync, as after a Go peer's snapshot.
    The leader then refuses each conditional write of that pin, so the write fails after a few attempts.
-   A write with ``may_overwrite`` is sent without a condition instead, unless the pin has a record of names.
+   Without its condition, the write could drop a name that only the leader's copy has.
 """
 
 import math
@@ -41,7 +41,7 @@ from weakref import WeakValueDictionary
 import trio
 
 from keys.peer_id import PeerID
-from node.api.pin_names import keeps_names
+from node.api.pin_names import has_record
 from node.consensus import conditional
 from node.consensus.conditional import MAX_REQUEST_BYTES, MAX_REQUEST_CHANGES, PinLog, Write
 from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit, leader_lacks
@@ -100,17 +100,17 @@ class PinWriter:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
         The write has a condition under a Python leader, because an unseen write may have added a name.
-        Pass ``may_overwrite`` if the write may replace or remove any stored pin that has no record of names.
+        Pass ``may_overwrite`` if ``decide`` refuses no ordinary pin that has one name.
         """
         consensus, raft = self._consensus, self._consensus.raft
         if not raft.is_disk_full:
             if not leader_lacks(raft, READ_INDEX):
-                if may_overwrite and not keeps_names(stored := pinset_of(consensus).get(cid)):
+                if may_overwrite and not has_record(stored := pinset_of(consensus).get(cid)):
                     if await self.write_if_unchanged(stored, new := decide(stored), deadline):
                         return stored, new
                     # ``change`` does not sync for a CID that this peer has just seen removed.
                     await self.sync(deadline)
-                return await self.change(cid, decide, deadline, may_overwrite=may_overwrite)
+                return await self.change(cid, decide, deadline)
             # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a
             # CID that is nowhere in this peer's log is written without either.
             if cid in pinset_of(consensus) or raft.may_apply_soon(cid):
@@ -136,13 +136,10 @@ class PinWriter:
         cid: bytes,
         decide: Callable[[Pin | None], NewPinT],
         deadline: float,
-        *,
-        may_overwrite: bool = False,
     ) -> tuple[Pin | None, NewPinT]:
         """Decide and write until no other write comes first. Return the stored pin and the new one.
 
-        Nothing is written if ``decide`` returns the very object that it got. Invariant 7 explains
-        ``may_overwrite``.
+        Nothing is written if ``decide`` returns the very object that it got.
         """
         if cid in pinset_of(self._consensus):
             await self.sync(deadline)
@@ -164,13 +161,10 @@ class PinWriter:
                 await self.sync(deadline)
                 refused, stored = stored, pinset_of(self._consensus).get(cid)
                 refusals = refusals + 1 if stored == refused else 0
-            if not may_overwrite or keeps_names(stored) or keeps_names(new):
-                raise ProposalRefused(
-                    "this peer's copy of the pin differs from the leader's. Ask the leader, or correct "
-                    "the pin with `raft-node check`"
-                )
-            await self.write(stored, new, deadline)
-            return stored, new
+            raise ProposalRefused(
+                "this peer's copy of the pin differs from the leader's. Ask the leader, or correct "
+                "the pin with `raft-node check`"
+            )
         finally:
             lock.release()
 

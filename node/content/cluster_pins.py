@@ -15,6 +15,7 @@ import trio
 
 from node import limits
 from node.api import pin_names
+from node.api.pin_merging import NameRefused, merged, no_weaker
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.pin_writes import PinWriter
@@ -43,7 +44,7 @@ _SHARDED: Final = frozenset({PinType.META, *_PARTS})
 _WRITTEN_AGAIN: Final = "the pin was written again after it was listed, and stays"
 
 Amend: TypeAlias = Callable[[Pin, Pin | None], Pin]
-"""Takes a requested pin and the stored one, and returns the pin to write. It may raise ``PinConflict``.
+"""The first step of ``pin_merging``, by default ``no_weaker``. It may raise ``PinConflict``, too.
 
 If another write comes first, it is called again with the new stored pin."""
 
@@ -102,6 +103,7 @@ class ClusterPins:
     """Returns the full members that can hold a CID: see ``UploadRoom.members_with_blocks``."""
     _: KW_ONLY
     is_follower: bool
+    may_have_go_member: Callable[[], bool]
 
     def __post_init__(self) -> None:
         self._writer = PinWriter(self._consensus)
@@ -128,7 +130,7 @@ class ClusterPins:
         Peers in ``user_allocations`` replace other holders. With ``pin_update`` this does the same as
         :meth:`update`. The members ``with_blocks`` need no space, so they can be holders even when full.
         ``listed`` is the pin as a list describes it, which can keep or restore its date (``pin_dates``).
-        An earlier pin that keeps its names gets the name of ``pin`` as well (``pin_names``).
+        An earlier pin keeps its names, and gets the name of ``pin`` as well (``pin_merging``).
 
         Raises:
             CannotAllocate, PinConflict, NotPinned: nothing was committed.
@@ -235,7 +237,8 @@ class ClusterPins:
 
         The new pin has the allocations and options of the old one. Only the name, metadata, expiry
         and origins of ``pin`` replace those of the old one, if it has any. The old pin stays. The new pin
-        inherits none of several names, because it would count as a version of another job.
+        inherits none of several names, because it would count as a version of another job. It inherits an
+        expiry only together with its name.
 
         Raises:
             NotPinned: ``old`` is not pinned.
@@ -244,9 +247,9 @@ class ClusterPins:
         """
         deadline = self._begin_write(timeout_s)
         model = await self._model(old, deadline)
-        if pin_names.other_names(model, model.name):
+        if pin.name or pin_names.other_names(model, model.name):
             model = pin_names.as_named(model, pin.name)
-        new = await self._update(model, old, pin, deadline, amend)
+        new = await self._update(model, pin, deadline, amend, link=self._link(model, old))
         await self.finish_write(new, deadline)
         return new
 
@@ -255,16 +258,23 @@ class ClusterPins:
         model = self._get(old)
         if model.type in _SHARDED:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
-        await self._clocks.pin_clock.check(deadline)
-        return pin_names.without_expired(model, self.reached_ns)
+        return model
+
+    def _link(self, model: Pin, old: bytes) -> bytes | None:
+        """Return the ``pin_update`` of a new version, with which Kubo pins it faster.
+
+        When a holder fails, Go's re-pinning replaces such a pin by a copy of ``old``, whose expiry may be an
+        earlier one by then. Go never re-pins a pin that is for all members.
+        """
+        return old if model.is_everywhere or not self.may_have_go_member() else None
 
     async def _update(
-        self, model: Pin, old: bytes, pin: Pin, deadline: float, amend: Amend | None = None
+        self, model: Pin, pin: Pin, deadline: float, amend: Amend | None, *, link: bytes | None
     ) -> Pin:
         model = pin_names.without_record(model)  # The record belongs to the old CID.
         updated = model.replace(
             cid=pin.cid,
-            pin_update=old,
+            pin_update=link,
             name=pin.name or model.name,
             metadata=pin.metadata or model.metadata,
             expire_at=pin.expire_at or model.expire_at,
@@ -274,27 +284,35 @@ class ClusterPins:
             updated = updated.replace(allocations=self._moves.allocate(updated, None))
         return await self._commit(updated, self._moves.with_old_holders, deadline, amend)
 
-    async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
+    async def replace(
+        self, old: bytes, pin: Pin, *, timeout_s: float, name: str | None = None
+    ) -> Pin:
         """Do as :meth:`update`, and have ``UnfinishedMoves`` remove ``old`` when the new pin is stored.
 
         The new pin does not inherit the mode or the expiry of ``old``, because the pinning service
         shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
-        replication factors. An ``old`` pin with several names is refused.
+        replication factors. Only the ``name`` of ``old`` is replaced, and it goes at once if other names keep
+        the content. Without ``name``, an ``old`` pin with several names is refused. The result is the view of
+        the new name.
         """
         deadline = self._begin_write(timeout_s)
-        model = await self._model(old, deadline)
-        self.check_one_name(model)
-        if pin_names.keeps_names(target := self.find(pin.cid)):  # Its name is another job's.
-            target = target and target.replace(name=model.name)
-        model = (target or model).replace(
-            type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
+        stored = await self._model(old, deadline)
+        if name is None:
+            self.check_one_name(stored)
+        retired = _view_to_remove(stored, stored.name if name is None else name, 0, None).name
+        model = (self.find(pin.cid) or stored).replace(
+            name=retired, type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
         )
-        new = await self._update(model, old, pin, deadline)
+        # The link finds the old pin again. That pin is hidden from now on, so it gets no new expiry.
+        is_lasting = not (stored.expire_at or pin_names.other_names(stored, retired))
+        link = old if is_lasting else self._link(model, old)
+        new = await self._update(model, pin, deadline, None, link=link)
 
         def with_mark(stored: Pin | None) -> Pin | None:
-            if stored is None or len(pin_names.names_of(stored, self.reached_ns)) > 1:
-                return stored  # A name that has come meanwhile keeps the old pin.
-            return marked(pin_names.without_expired(stored, self.reached_ns), new.cid)
+            if stored is None or retired not in pin_names.names_of(stored):
+                return stored
+            alone = pin_names.without_expired(stored, self.reached_ns)
+            return self._without_name(stored, retired) or marked(alone, new.cid)
 
         mark = None
         try:
@@ -307,7 +325,7 @@ class ClusterPins:
         finally:
             await self.keep(new, deadline)
         await self._consensus.until_applied(LogOp.pin(mark or new), deadline)
-        return new
+        return pin_names.seen_as(new, pin.name or retired)
 
     async def unpin(
         self, cid: bytes, *, timeout_s: float, force: bool = False, waits: bool = True
@@ -352,13 +370,11 @@ class ClusterPins:
             await self._writer.sync(deadline)
         else:
             await self._writer.prepare(deadline)
-        if pin_names.keeps_names(self.find(cid)):
-            await self._clocks.pin_clock.check(deadline)
         return self._get(cid)
 
     def check_one_name(self, pin: Pin | None) -> None:
-        """Raise ``PinConflict`` if the removal of ``pin`` would take the content of several names."""
-        if pin and len(names := pin_names.names_of(pin, self.reached_ns)) > 1:
+        """Raise ``PinConflict`` if ``pin`` has several names. An expired one may be the caller's."""
+        if pin and len(names := pin_names.names_of(pin)) > 1:
             raise PinConflict(
                 f"the pin has the names {quoted_names(names)}, and stays. Remove one name with "
                 "`raft-node pin rm --name NAME CID`, or as an admin all of them with --force"
@@ -376,7 +392,7 @@ class ClusterPins:
     async def unpin_unchanged(self, listed: Pin, *, timeout_s: float) -> RemovedName:
         """Remove the ordinary pin ``listed``, unless it was written again since it was read.
 
-        If the stored pin keeps its names, only the listed name goes, and only that must be unchanged.
+        If the pin has or had several names, only the listed name goes, and only that must be unchanged.
 
         Raises:
             NotPinned, PinConflict: nothing was committed.
@@ -384,10 +400,8 @@ class ClusterPins:
         """
         deadline = self._begin_write(timeout_s)
         _check_ordinary(listed)
-        if pin_names.keeps_names(listed):
-            await self._clocks.pin_clock.check(deadline)
+        if pin_names.has_record(listed):
             self.check_one_name(listed)
-            listed = pin_names.without_expired(listed, self.reached_ns)
         elif await self._writer.write_if_unchanged(listed, None, deadline):
             await self._consensus.until_applied(LogOp.unpin(listed), deadline)
             return RemovedName(listed, [])
@@ -398,19 +412,22 @@ class ClusterPins:
     ) -> RemovedName:
         if name not in pin_names.names_of(await self._to_remove(cid, deadline)):
             await self._writer.sync(deadline)  # With a full disk, the commit would not get in sync.
+        await self._clocks.pin_clock.check(deadline)
         reached_ns = self.reached_ns
 
         def decide(stored: Pin | None) -> Pin | None:
             _view_to_remove(stored, name, reached_ns, listed)
-            new = stored and pin_names.without_name(stored, name, reached_ns)
-            return new and unmarked(new).replace(
-                timestamp=date_of(new, stored, stored, self._clocks.pin_clock())
-            )
+            return stored and self._without_name(stored, name)
 
-        stored, new = await self._writer.commit(cid, decide, deadline)
+        stored, new = await self._writer.commit(cid, decide, deadline, may_overwrite=listed is None)
         view = _view_to_remove(stored, name, reached_ns, listed)
         await self._consensus.until_applied(LogOp.pin(new) if new else LogOp.unpin(view), deadline)
         return RemovedName(view, list(pin_names.names_of(new)) if new else [])
+
+    def _without_name(self, stored: Pin, name: str) -> Pin | None:
+        new = pin_names.without_name(stored, name, self.reached_ns)
+        now_ns = self._clocks.pin_clock()
+        return new and unmarked(new).replace(timestamp=date_of(new, stored, stored, now_ns))
 
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
         await self._writer.sync(deadline)
@@ -463,9 +480,9 @@ class ClusterPins:
             pin = unmarked(pin).replace(allocations=allocate(pin, stored))
             return pin.replace(timestamp=date_of(pin, stored, listed, clock()))
 
-        # A recursive pin on all members takes no holder and no block away from a pin that it overwrites.
+        # A lasting recursive pin on all members takes nothing away from the stored pin.
         keeps_all = wanted.is_everywhere and wanted.mode == PinMode.RECURSIVE
-        may_overwrite = keeps_all and amend is None and listed is None
+        may_overwrite = keeps_all and not wanted.expire_at and listed is None
         _, pin = await self._writer.commit(
             wanted.cid, decide, deadline, may_overwrite=may_overwrite
         )
@@ -478,13 +495,13 @@ class ClusterPins:
         self, wanted: Pin, stored: Pin | None, amend: Amend | None = None, listed: Pin | None = None
     ) -> Pin:
         """Return the names and options that a write of ``wanted`` gives the pin. Raises ``PinConflict``."""
-        request = amend(wanted, stored) if amend else wanted
-        if not (pin_names.keeps_names(request) or pin_names.keeps_names(stored)):
-            return request  # Most writes take this way, and need not read the clocks.
         try:
-            now_ns = self._clocks.pin_clock()
-            return pin_names.merged(request, stored, now_ns, self.reached_ns, listed)
-        except pin_names.NameRefused as error:
+            living = stored and pin_names.without_expired(stored, self.reached_ns)
+            request = (amend or no_weaker)(wanted, living)
+            if not (stored or pin_names.has_record(request)):
+                return request  # Most writes take this way, and need not read the clocks.
+            return merged(request, stored, self._clocks.pin_clock(), self.reached_ns, listed)
+        except NameRefused as error:
             raise PinConflict(str(error)) from error
 
     @property
@@ -536,15 +553,15 @@ def _view_to_remove(stored: Pin | None, name: str, reached_ns: int, listed: Pin 
     if stored is None:
         raise NotPinned
     _check_ordinary(stored)
-    if listed and not pin_names.keeps_names(stored):
+    if listed and not (pin_names.has_record(stored) or pin_names.has_record(listed)):
         raise PinConflict(_WRITTEN_AGAIN)
-    views = {view.name: view for view in pin_names.views(stored, reached_ns)}
-    if name not in views:
-        others = f"; its names are {quoted_names(views)}" if views else ""
+    names = pin_names.names_of(stored, reached_ns if pin_names.has_record(stored) else 0)
+    if name not in names:
+        others = f"; its names are {quoted_names(names)}" if names else ""
         raise NotPinned(f" under the name {quoted_names([name])}{others}")
-    if listed and pin_names.names_of(listed)[name] != pin_names.names_of(stored)[name]:
+    if listed and pin_names.names_of(listed)[name] != names[name]:
         raise PinConflict(_WRITTEN_AGAIN)
-    return views[name]
+    return pin_names.seen_as(stored, name)
 
 
 def _check_ordinary(pin: Pin) -> None:

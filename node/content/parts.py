@@ -122,6 +122,7 @@ class ContentParts:
             temporary_pins,
             room.members_with_blocks,
             is_follower=not may_write,
+            may_have_go_member=directory.may_have_go_member,
         )
         self.garbage = GarbageCollection(
             consensus, directory, client, ipfs, space.account, surveyor, trackers

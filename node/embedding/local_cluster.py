@@ -24,8 +24,7 @@ from node.api.content_request import ContentHead, ContentRequest
 from node.api.errors import ClusterError, NotFound, OutcomeUnknown, Unavailable, error_of
 from node.api.events import Event
 from node.api.pin_lists import change_group, failure_in_list, is_path, request_of
-from node.api.pin_names import keeping_names
-from node.api.pin_query import KEEP_NAMES, PinFields, query_of, route_of
+from node.api.pin_query import PinFields, query_of
 from node.api.results import (
     PeerInfo,
     PinStatus,
@@ -44,7 +43,7 @@ from node.content.status.api_results import pin_status_of, pin_statuses
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, Failure
 from node.http.option_changes import OptionChanges
-from node.http.pin_options import wanted_types
+from node.http.pin_options import amend_of, wanted_types
 from node.http.rest.adopt import AdoptHandlers
 from node.http.rest.bulk import BulkHandlers
 from node.http.rest.content import ContentHandlers
@@ -144,7 +143,9 @@ class LocalCluster(LocalContent, Cluster):
             pin = await self._requested(path, query, timeout_s)
             await self._wait_for_metrics(pin, timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
-            return await self._backend.pins.pin(pin, timeout_s=self._left_s(deadline))
+            return await self._backend.pins.pin(
+                pin, timeout_s=self._left_s(deadline), amend=amend_of(QueryParams(query))
+            )
 
     async def _adopt(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         deadline = self._now() + timeout_s
@@ -153,7 +154,9 @@ class LocalCluster(LocalContent, Cluster):
             preferred = pin.user_allocations or (self._backend.consensus.peer_id.multihash,)
             await self._wait_for_metrics(pin.replace(user_allocations=preferred), timeout_s / 2)
         with limited(self._left_s(deadline), is_change=True):
-            return await self._adoptions.adopt(pin, timeout_s=self._left_s(deadline))
+            return await self._adoptions.adopt(
+                pin, timeout_s=self._left_s(deadline), amend=amend_of(QueryParams(query))
+            )
 
     async def _unpin(self, path: str, timeout_s: float, *, force: bool = False) -> Pin:
         deadline = self._now() + timeout_s
@@ -199,7 +202,7 @@ class LocalCluster(LocalContent, Cluster):
             with limited(timeout_s):
                 # The program that runs this peer has all rights.
                 batches = await BulkHandlers(self._backend).change(
-                    method, options, pieces, lambda _: None, keeps_names=KEEP_NAMES in query
+                    method, options, pieces, lambda _: None
                 )
             async with aclosing(batches):
                 while (lines := await _next_batch(batches, timeout_s, is_change=True)) is not None:
@@ -207,20 +210,19 @@ class LocalCluster(LocalContent, Cluster):
                         yield failure_in_list(line)
 
     async def _add(
-        self, path: str, query: Mapping[str, str], body: Upload, timeout_s: float
+        self, _path: str, query: Mapping[str, str], body: Upload, timeout_s: float
     ) -> list[dict[str, Any]]:
         with limited(timeout_s, is_change=True):
             await self._wait_for_metrics(await self._options(query, timeout_s), timeout_s / 2)
             request = await upload_request(QueryParams(query), self._backend)
-            changes = OptionChanges(self._backend, route_of(path, query), QueryParams(query))
+            changes = OptionChanges(self._backend, QueryParams(query), is_upload=True)
             results = self._uploads.store(request, body.content_type, body, changes)
             async with aclosing(results):
                 return [line async for batch in results for line in batch]
 
     async def _requested(self, path: str, query: Mapping[str, str], timeout_s: float) -> Pin:
         options = await self._options(query, timeout_s)
-        pin = options.replace(cid=await self._backend.resolve(path.lstrip("/")))
-        return keeping_names(pin) if KEEP_NAMES in query else pin
+        return options.replace(cid=await self._backend.resolve(path.lstrip("/")))
 
     async def _options(self, query: Mapping[str, str], timeout_s: float) -> Pin:
         return await self._backend.pin_options(QueryParams(query), timeout_s)

@@ -1,44 +1,64 @@
 """What a request does to the options of a CID that is pinned already.
 
-As in IPFS Cluster, a request replaces all options. Below ``KEEP_OPTIONS_PATH``, it replaces only those that
-it names. That is a path and no parameter, because Go peers and earlier releases ignore unknown parameters,
-and would replace the options. Below ``KEEP_NAMES_PATH``, the pin keeps its names (``pin_names``), and the
-parameter ``keep-options`` takes the place of the first path.
+``pin_merging`` has the rules. Below ``KEEP_OPTIONS_PATH``, a request is an edit, which changes only the
+options that it names. That is a path, because Go peers ignore unknown parameters, and would replace the
+options. Go peers also lack ``KEEP_NAMES_PATH``, so below it the parameter ``keep-options`` does the same.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
+from typing import Final
 
 import trio
 from starlette.datastructures import QueryParams
 
 from node.api import pin_names
-from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS_PATH, SHOW_REPLACED
+from node.api.pin_merging import no_weaker
+from node.api.pin_query import (
+    KEEP_NAMES,
+    KEEP_NAMES_PATH,
+    KEEP_OPTIONS,
+    KEEP_OPTIONS_PATH,
+    SHOW_PIN,
+    SHOW_REPLACED,
+)
 from node.content.cluster_pins import Amend, PinConflict
 from node.http.api_error import APIError
 from node.http.backend import Backend
 from node.http.json_objects import JSONObject, other_names_json
-from node.http.pin_options import changed_options, flag, with_given_options
+from node.http.pin_options import amend_of, changed_options, flag, given_fields, with_given_options
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_json import pin_to_json
 
+_LIMITS: Final = frozenset({"expire_at", "replication_factor_min", "replication_factor_max"})
+"""The options with which an upload can ask for less than the pin has."""
+
+
+def query_at(path: str, query: QueryParams) -> QueryParams:
+    """Return ``query`` with the parameters for which ``path`` stands."""
+    if path.startswith(KEEP_NAMES_PATH):
+        return QueryParams([(KEEP_NAMES, "true"), *query.multi_items()])
+    if path.startswith(KEEP_OPTIONS_PATH):
+        return QueryParams([*query.multi_items(), (KEEP_OPTIONS, "true")])
+    return query
+
 
 class OptionChanges:
-    """Keeps or reports the stored options for one request."""
+    """Keeps or reports the stored options for one request. ``query`` is that of :func:`query_at`."""
 
-    def __init__(self, backend: Backend, path: str, query: QueryParams) -> None:
+    def __init__(self, backend: Backend, query: QueryParams, *, is_upload: bool = False) -> None:
         self._pins = backend.pins
         self._query = query
-        self._keeps_names = path.startswith(KEEP_NAMES_PATH)
-        self.keeps = path.startswith(KEEP_OPTIONS_PATH) or (
-            self._keeps_names and flag(query, "keep-options")
-        )
-        self._reports = flag(self._query, SHOW_REPLACED)
-        self._stored: dict[bytes, Pin | None] = {}
+        self._is_upload = is_upload
+        self.keeps = flag(query, KEEP_OPTIONS)
+        self._reports = flag(query, SHOW_REPLACED)
+        self._shows_pin = flag(query, SHOW_PIN)
+        self._seen: dict[bytes, tuple[Pin, Pin | None]] = {}
+        """What the request has asked for its name, and the pin that was stored before."""
         self._now_ns = 0
         """The time of the cluster. It is read only if a stored expiry may be kept."""
 
-    async def prepare(self, cids: Iterable[bytes], timeout_s: float) -> Amend | None:
-        """Return the function for ``ClusterPins.pin``, if the request needs one. Raises ``RaftError``."""
+    async def prepare(self, cids: Iterable[bytes], timeout_s: float) -> Amend:
+        """Return the function for ``ClusterPins.pin``. Raises ``RaftError``."""
         if self.keeps:  # A Go leader would not refuse a write that is based on an old pinset.
             self._pins.check_may_write()
             deadline = trio.current_time() + timeout_s
@@ -46,16 +66,19 @@ class OptionChanges:
             if expiries := [p.expire_at for p in map(self._pins.find, cids) if p and p.expire_at]:
                 left_s = deadline - trio.current_time()
                 self._now_ns = await self._pins.time_for_expiry(min(expiries), timeout_s=left_s)
-        return self._amend if self.keeps or self._keeps_names or self._reports else None
+        return self._amend
 
     def _amend(self, pin: Pin, stored: Pin | None) -> Pin:
-        self._stored[pin.cid] = stored
-        if self._keeps_names:
-            pin = pin_names.keeping_names(pin)
-        if not (stored and self.keeps):
-            return pin
+        if stored and self.keeps:
+            pin = self._edit(pin, stored)
+        elif not self._is_upload:
+            pin = amend_of(self._query)(pin, stored)
+        self._seen[pin.cid] = pin, stored
+        return no_weaker(pin, stored) if self._is_upload else pin
+
+    def _edit(self, pin: Pin, stored: Pin) -> Pin:
         try:
-            merged = with_given_options(stored, pin, {}, self._query, self._pins.reached_ns)
+            merged = with_given_options(stored, pin, {}, self._query)
         except APIError as error:
             raise PinConflict(f"the pin's other options cannot be kept: {error}") from error
         if merged.expire_at and merged.expire_at < self._now_ns + NANOSECONDS_PER_S:
@@ -70,12 +93,16 @@ class OptionChanges:
     def report(self, written: Pin) -> JSONObject:
         """Return the field ``replaced`` if the client asks for it, and the CID was pinned before.
 
-        A pin with several names also gets the field ``other_names``.
+        A pin with several names also gets the field ``other_names``, and one that has more than the request
+        has asked for gets ``kept``. ``SHOW_PIN`` adds the field ``pin``.
         """
-        if not (self._reports and (stored := self._stored.get(written.cid))):
-            return {}
-        own, others = written.name, pin_names.other_names(written, written.name)
-        if pin_names.keeps_names(written):  # The expiry of another name was not replaced.
+        asked, stored = self._seen.get(written.cid, (written, None))
+        own = asked.name
+        shown = {"pin": pin_to_json(pin_names.seen_as(written, own))} if self._shows_pin else {}
+        if not (self._reports and stored):
+            return {**shown}
+        others = pin_names.other_names(written, own)
+        if others or pin_names.has_record(stored):  # The expiry of another name was not replaced.
             is_new = own not in pin_names.names_of(stored)
             written = pin_names.as_named(written, own)
             stored = pin_names.as_named(stored, own)
@@ -83,7 +110,10 @@ class OptionChanges:
         changes = changed_options(stored, written)
         changes.pop("shard_size", None)  # Go sets it in each upload, although only shards use it.
         replaced = {name: {"old": old, "new": new} for name, (old, new) in changes.items()}
-        return {"replaced": replaced} | other_names_json(others)
+        report: JSONObject = {"replaced": replaced, **shown} | other_names_json(others)
+        limits = _LIMITS.intersection(given_fields({}, self._query) if self._is_upload else ())
+        kept = sorted(limits.intersection(changed_options(asked, written)))
+        return report | ({"kept": kept} if kept else {})
 
     async def write(
         self, write: Callable[..., Awaitable[Pin]], pin: Pin, timeout_s: float
@@ -94,4 +124,5 @@ class OptionChanges:
         deadline = trio.current_time() + timeout_s
         amend = await self.prepare([pin.cid], timeout_s)
         written = await write(pin, timeout_s=deadline - trio.current_time(), amend=amend)
-        return pin_to_json(written) | self.report(written)
+        own = self._seen[pin.cid][0].name
+        return pin_to_json(pin_names.seen_as(written, own)) | self.report(written)

@@ -6,15 +6,23 @@ differs from the request is worse than an error.
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Final
 
 from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node import limits
-from node.api.pin_names import as_named, keeps_names, names_of, without_record
-from node.api.pin_query import PinFields, completed_factors, completed_fields
+from node.api.pin_merging import as_given, edited, no_weaker
+from node.api.pin_names import NAMES_KEY, has_record, names_of, without_record
+from node.api.pin_query import (
+    KEEP_NAMES,
+    KEEP_OPTIONS,
+    PinFields,
+    completed_factors,
+    completed_fields,
+)
 from node.config.durations import parse_duration
 from node.config.settings import ReplicationFactors
 from node.config.values import FALSE_TEXTS, TRUE_TEXTS
@@ -139,12 +147,7 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
     if len(query.multi_items()) > limits.MAX_QUERY_FIELDS:
         raise APIError(400, f"more than {limits.MAX_QUERY_FIELDS} options")
     mode = _mode(query)
-    both = _number(query, "replication", -1, _MAX_INT32)
-    given = (
-        both or _number(query, "replication-min", -1, _MAX_INT32),
-        both or _number(query, "replication-max", -1, _MAX_INT32),
-    )
-    least, most = completed_factors(given, (defaults.minimum, defaults.maximum))
+    least, most = completed_factors(_given_factors(query), (defaults.minimum, defaults.maximum))
     update = query.get("pin-update")
     options = Pin(
         type=PinType.DATA,
@@ -168,6 +171,22 @@ def pin_options(query: QueryParams, *, defaults: ReplicationFactors, now_ns: int
     options = _accepted(options)
     check_expiry(options, now_ns)
     return options
+
+
+def _given_factors(query: QueryParams) -> tuple[int, int]:
+    """Return the minimum and the maximum, and 0 for a missing one. ``ipfs-cluster-ctl`` sends that 0."""
+    both = _number(query, "replication", -1, _MAX_INT32)
+    return (
+        both or _number(query, "replication-min", -1, _MAX_INT32),
+        both or _number(query, "replication-max", -1, _MAX_INT32),
+    )
+
+
+def amend_of(query: QueryParams) -> Callable[[Pin, Pin | None], Pin]:
+    """Return the rule of ``pin_merging`` for a request that pins a CID with the options in ``query``."""
+    if query.get("pin-update"):  # Most of its options are those of another pin.
+        return no_weaker
+    return partial(as_given, factors=_given_factors(query), is_job=flag(query, KEEP_NAMES))
 
 
 def pin_of_json(fields: object, options: Pin) -> Pin:
@@ -203,25 +222,27 @@ def pin_of_json(fields: object, options: Pin) -> Pin:
     return _accepted(pin)
 
 
+def given_fields(fields: Mapping[str, object], query: QueryParams) -> list[str]:
+    """Return the fields of a pin that a line or a URL sets, except the metadata."""
+    return [n for n, keys in _QUERY_NAMES.items() if n in fields or any(map(query.get, keys))]
+
+
 def with_given_options(
-    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams, reached_ns: int
+    stored: Pin, pin: Pin, fields: Mapping[str, object], query: QueryParams
 ) -> Pin:
     """Return ``stored`` with those options of ``pin`` that ``fields`` or ``query`` name.
 
-    The result is a request for ``pin_names.merged``, which explains ``reached_ns``.
+    This is a first step of ``pin_merging``.
 
     Raises:
-        APIError: these options do not fit the stored pin.
+        APIError, NameRefused: these options do not fit the stored pin.
 
     """
-    given = {
-        name: getattr(pin, name)
-        for name, keys in _QUERY_NAMES.items()
-        if name in fields or any(map(query.get, keys))
-    }
-    # An expiry without a name is that of the name "". It must not end the name of another job.
-    if keeps_names(pin) or (given.keys() & {"name", "expire_at"} and keeps_names(stored)):
-        stored = as_named(stored, pin.name, reached_ns)
+    given = {name: getattr(pin, name) for name in given_fields(fields, query)}
+    if flag(query, KEEP_NAMES):  # Its sender is a job, even without a name.
+        given["name"] = pin.name
+    if stored.type == PinType.DATA:
+        stored = edited(pin, stored, given, is_edit=flag(query, KEEP_OPTIONS))
     given |= _factors_after(stored, given)
     changes = {name: value for name, value in given.items() if value != getattr(stored, name)}
     if "mode" in changes:
@@ -252,10 +273,10 @@ def changed_options(old: Pin, new: Pin) -> dict[str, tuple[object, object]]:
 def _options_of(pin: Pin) -> dict[str, object]:
     """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None.
 
-    ``names`` has the expiry of each name, if the pin keeps its names.
+    ``names`` has the expiry of each name, if the pin has several.
     """
     fields = pin_to_json(without_record(pin))
-    fields["names"] = keeps_names(pin) and {
+    fields["names"] = has_record(pin) and {
         text: time_text(name.expire_s * NANOSECONDS_PER_S) if name.expire_s else None
         for text, name in names_of(pin).items()
     }
@@ -292,7 +313,9 @@ def _text_bytes(pin: Pin) -> tuple[int, int]:
 
 
 def _check_texts(pin: Pin) -> None:
-    name_bytes, metadata_bytes = _text_bytes(without_record(pin))
+    name_bytes, metadata_bytes = _text_bytes(pin := without_record(pin))
+    if NAMES_KEY in (pin.metadata or ()):
+        raise APIError(400, f"the key {NAMES_KEY} of metadata is reserved for the names of a pin")
     if len(pin.cid) > limits.MAX_PIN_CID_BYTES:
         raise APIError(400, f"the CID is longer than {limits.MAX_PIN_CID_BYTES} bytes")
     if name_bytes > limits.MAX_PIN_NAME_BYTES:

@@ -2,6 +2,7 @@
 
 The index finds the pins, and a survey of unusual statuses tells which of them are not stored. That survey
 decides the count and the candidates, and may be old. Each listed pin has its current status.
+Each name of a pin is a result of its own, but the count of a long list takes them for one.
 """
 
 from collections import Counter
@@ -9,12 +10,14 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
+from hashlib import sha256
 from typing import Final, NamedTuple, Self
 
 from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node import limits
+from node.api.pin_names import has_record, views
 from node.content.placement.replaced_pins import successor_of
 from node.content.status.cluster_status import ClusterStatus
 from node.content.status.pinning_service_status import OUTCOMES, Exceptions, Outcomes, outcome_of
@@ -25,6 +28,7 @@ from node.http.pin_options import cid_of
 from node.pinset.search import Hit, PinSearch
 from node.rpc.asking import call_each
 from node.work.batches import batched
+from pinstate.cid import cid_text
 from pinstate.pin import PinType
 from pinstate.pin_json import parse_time
 
@@ -32,11 +36,27 @@ NANOSECONDS_PER_MS: Final = 1_000_000
 _MATCHES: Final = ("exact", "iexact", "partial", "ipartial")
 
 
+def request_id(cid: bytes, name: str) -> str:
+    """Return the ID of the request that stands for one name of a pin."""
+    return f"{cid_text(cid)}.{_hash_of(name):016x}"
+
+
+def _hash_of(name: str) -> int:
+    return int.from_bytes(sha256(name.encode(errors="surrogatepass")).digest()[:8])
+
+
 class Listed(NamedTuple):
-    """A pin in a list."""
+    """One name of a pin in a list."""
 
     info: GlobalPinInfo
     created_ms: int
+
+    @property
+    def created_ns(self) -> int:
+        """Clients page by this time, so each name of a pin has its own within the pin's millisecond."""
+        pin = self.info.pin
+        within_ns = _hash_of(pin.name) % NANOSECONDS_PER_MS if has_record(pin) else 0
+        return self.created_ms * NANOSECONDS_PER_MS + within_ns
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +68,7 @@ class ListFilter:
     """None if no pin can match."""
     outcomes: frozenset[str]
     limit: int
+    before_ns: int | None
 
     @classmethod
     def of_query(cls, query: QueryParams, now_ns: int) -> Self:
@@ -88,7 +109,7 @@ class ListFilter:
             now_ns=now_ns,
         )
         is_possible = all(map(_is_storable, (*meta, *meta.values())))
-        return cls(cids, search if is_possible else None, outcomes, limit)
+        return cls(cids, search if is_possible else None, outcomes, limit, before)
 
 
 def _items(query: QueryParams, name: str) -> list[str]:
@@ -184,11 +205,16 @@ class PinLister:
         """Return those of ``hits`` whose current outcome is wanted."""
         shown = [hit for hit in hits if not successor_of(hit.pin)]
         infos = await call_each(partial(self._status, survey=survey, failures=failures), shown)
-        return [
-            Listed(replace(info, pin=hit.pin), hit.created_ms)
+        now_ns = wanted.search.now_ns if wanted.search else 0
+        found = [
+            Listed(replace(info, pin=view), hit.created_ms)
             for hit, info in zip(shown, infos, strict=True)
             if info.pin.cid and outcome_of(info) in wanted.outcomes
+            for view in views(hit.pin, now_ns)
         ]
+        before_ns = wanted.before_ns
+        earlier = (each for each in found if before_ns is None or each.created_ns < before_ns)
+        return sorted(earlier, key=lambda each: -each.created_ns)
 
     async def _status(
         self, hit: Hit, survey: Survey | None, failures: Mapping[PeerID, str]

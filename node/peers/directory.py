@@ -116,6 +116,11 @@ class Directory:
         version = self.latest(peer).version
         return version == self.version or bool(_SINCE_RELEASE_0_4.match(version))
 
+    def may_have_go_member(self) -> bool:
+        """Return False only if each other member is known to be a Python peer."""
+        others = set(self._consensus.peers()) - {self._consensus.peer_id}
+        return not all(map(self.keeps_uploads, others))
+
     def name_of(self, peer: PeerID) -> str:
         """Return the name of ``peer``, with the end of its ID if the name is not known or not unique."""
         members = self._consensus.peers()

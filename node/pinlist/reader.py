@@ -10,7 +10,7 @@ Invariants:
 
 import shutil
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from tempfile import TemporaryFile
 from typing import Any, BinaryIO, Final, NamedTuple, cast
@@ -47,8 +47,8 @@ class Entry(NamedTuple):
 
     ``cid`` is empty for a path such as /ipfs/CID/a or /ipns/NAME, which an IPFS daemon must resolve.
     """
-    unread_metadata: object = None
-    """The unchecked metadata, if ``fields`` has only the CID."""
+    unread: Mapping[str, object] = {}
+    """The unchecked fields of the list, if ``fields`` has only the CID."""
 
 
 class PinList:
@@ -126,8 +126,8 @@ class PinList:
             self.notes += [note for note in notes if note and note not in self.notes]
             del self.notes[MAX_NOTES:]
         if len(fields) <= 1:  # The longest lists have only CIDs, and need no further decoding.
-            pin, metadata = _BARE.replace(cid=target.cid), record.fields.get("metadata")
-            return Entry(record.line, position, {"cid": target.text}, pin, metadata)
+            pin = _BARE.replace(cid=target.cid)
+            return Entry(record.line, position, {"cid": target.text}, pin, record.fields)
         pin = pin_from_json(fields | {"cid": None})
         depth = fields.get("max_depth")
         pin = pin.replace(

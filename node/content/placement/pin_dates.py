@@ -9,7 +9,7 @@ Invariants:
 3. A named holder renews the timestamp. A former holder would otherwise take the write for a repair, and
    might take the pin back (``absences``). The ``allocations`` of an export name nobody. Its import would
    otherwise turn each old version that has moved since into the newest one.
-4. A list's own date counts only for an absent pin. So no stored pin gets an earlier date.
+4. A list's own date counts only for an absent pin. So no list makes a stored pin seem older.
 5. No restored date is in the future. Every later version would seem older.
 6. Equal timestamps do not mean equal factors or holders. A conditional write and ``drain_verification``
    compare whole pins. ``absences`` and ``check`` compare the factors, and ``copy_rules`` the allocations.
@@ -18,6 +18,9 @@ Invariants:
    write, so an old date makes no old verification count.
 8. A list that gives a name a later date than the pin's renews the timestamp. A search with ``since`` would
    otherwise miss that name (``date_order``).
+9. A pin that is left with one name gets that name's date, because it has no record to keep it in. An old
+   version would otherwise seem new. Only this can give a stored pin an earlier date. The pin may have become
+   recursive since that date, but only for a name that is gone.
 
 Each "now" is that of ``PinClock``, so one wrong clock does not reorder the versions. A reader that compares
 a timestamp with the present time must use that clock, too.
@@ -28,7 +31,7 @@ no priority (``scheduler``), its missing copies count at once (``tally``), a new
 the timestamps of sharded pins, which no list can write. A list removes the mark of ``replaced_pins``.
 """
 
-from node.api.pin_names import keeps_names, names_of
+from node.api.pin_names import has_record, names_of, seen_as
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
 
@@ -43,6 +46,8 @@ def date_of(new: Pin, stored: Pin | None, listed: Pin | None, now_ns: int) -> in
     if listed is None:
         return now_ns
     earlier = stored or listed
+    if not has_record(new):
+        earlier = seen_as(earlier, new.name)
     date_ns = earlier.timestamp or 0
     if stored:
         is_moved = set(new.user_allocations or ())
@@ -50,7 +55,7 @@ def date_of(new: Pin, stored: Pin | None, listed: Pin | None, now_ns: int) -> in
         is_moved = set(new.user_allocations or ()).difference(listed.allocations or ())
         date_ns = min(date_ns, now_ns)
     is_same = earlier.mode == new.mode and _expiry_s(earlier) == _expiry_s(new)
-    if keeps_names(new):
+    if has_record(new):
         is_same &= all(n.date_s * NANOSECONDS_PER_S <= date_ns for n in names_of(new).values())
     return date_ns if is_same and not is_moved and date_ns >= NANOSECONDS_PER_S else now_ns
 

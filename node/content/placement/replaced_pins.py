@@ -36,7 +36,7 @@ def may_be_marked(value: bytes) -> bool:
 def successor_of(pin: Pin) -> bytes | None:
     """Return the CID that replaces ``pin``, if it has the mark.
 
-    Release 0.7 also marks a pin with several names. That mark is ignored, because the other names would go.
+    The mark of a pin with several names is ignored, because the other names would go.
     """
     mark = pin.metadata.get(MARK_KEY) if pin.metadata else None
     if not mark or not mark.startswith(_subject(pin)) or other_names(pin, pin.name):

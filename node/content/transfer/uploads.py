@@ -28,7 +28,7 @@ evidence, also for a local upload.
 
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
@@ -44,6 +44,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node.account.space import SpaceAccount
+from node.api.pin_names import names_of
 from node.blocks.admission import refresh_if_tight
 from node.blocks.upload_content import AlteredBlock, BlockSource, MissingBlocks, UploadContent
 from node.consensus import Consensus
@@ -263,21 +264,48 @@ class Uploads:
             stored = self._pins.find(pin.cid)
             # The blocks that were just sent may have filled their holders. ``with_blocks`` keeps those
             # members as holders, because they need no more space for this pin.
-            pin = await self._pins.pin(
-                pin, timeout_s=timeout_s, amend=amend, with_blocks=sent.allocations or ()
+            commit = partial(
+                self._pins.pin,
+                pin,
+                timeout_s=timeout_s,
+                amend=amend,
+                with_blocks=sent.allocations or (),
             )
-            try:
-                found = self._pins.find(pin.cid)
-                if found is None or not (found.timestamp and is_version_of(found, pin)):
-                    await self._pins.latest_state(timeout_s=timeout_s)
-                pin = self._current(pin) if is_safe_here else await self._confirm(pin, upload)
-            except _FAILED as error:
-                raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
+            pin = await self._commit(commit, pin.name, upload, timeout_s, is_safe_here=is_safe_here)
             if stored:  # Holders that were not needed heal, too, while this peer has the blocks.
                 await upload.confirmation.verify(
                     p for p in self._holders_of(pin) if is_holder(p, stored)
                 )
             return pin
+
+    async def _commit(
+        self,
+        commit: Callable[[], Awaitable[Pin]],
+        name: str,
+        upload: _Upload,
+        timeout_s: float,
+        *,
+        is_safe_here: bool,
+    ) -> Pin:
+        """Commit the pin, and wait for its copies. Commit it again if it has lost ``name`` meanwhile.
+
+        A Go leader checks no condition, so under it equal uploads at once overwrite each other's names.
+        """
+        pin = await commit()
+        is_named = name in names_of(pin)  # An edit without a name writes none.
+        try:
+            for attempt in range(MAX_MOVES):
+                pin = await commit() if attempt else pin
+                found = self._pins.find(pin.cid)
+                if found is None or not (found.timestamp and is_version_of(found, pin)):
+                    await self._pins.latest_state(timeout_s=timeout_s)
+                pin = self._current(pin) if is_safe_here else await self._confirm(pin, upload)
+                latest = self._pins.find(pin.cid) or pin
+                if not is_named or all(name in names_of(each) for each in (pin, latest)):
+                    return pin
+        except _FAILED as error:
+            raise OutcomeUnknown(f"the upload was pinned, but is not safe: {error}") from error
+        raise OutcomeUnknown(f"the upload was pinned, but lost its name {MAX_MOVES} times")
 
     async def _keep_and_send(
         self, kept: AsyncExitStack, pin: Pin, upload: _Upload, *, is_local: bool

@@ -90,7 +90,7 @@ def _expired_s(pin: Pin, now: int) -> float:
     """Return for how long ``pin`` has been expired; 0 if it is not."""
     if pin.expire_at is None or pin.type in _EXPIRES_WITH_ROOT:
         return 0
-    # Release 0.7 may have set an expiry for only one of the names.
+    # A Go peer may have set an expiry for only one of the names.
     if other_names(pin, pin.name, now):
         return 0
     return max(0, now - pin.expire_at) / NANOSECONDS_PER_S

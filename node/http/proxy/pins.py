@@ -12,21 +12,21 @@ import trio
 from starlette.requests import Request
 from starlette.types import ASGIApp
 
+from node.api.pin_names import as_named
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
 from node.content.cluster_pins import NotPinned
-from node.content.placement.replaced_pins import successor_of
 from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import json_response
+from node.http.pin_options import amend_of
 from node.http.proxy.command import Command, with_lines_of
 from node.http.proxy.limits import MAX_ARGUMENTS_BYTES, REPLACED_PIN_S
 from node.http.proxy.listing import Listing, type_of
 from node.http.proxy.replies import streamed
 from pinstate.cid import cid_text, cid_texts
 from pinstate.log_op import LogOp
-from pinstate.pin import Pin
 from raft_over_libp2p.errors import ProposalRefused
 
 _NOT_PINNED: Final = "not pinned or pinned indirectly"
@@ -52,8 +52,10 @@ class PinCommands:
         cids = await self._required_cids(command, request)
 
         async def pin(cid: bytes) -> LogOp:
-            wanted = options.replace(cid=cid)
-            return LogOp.pin(await self._pins.pin(wanted, timeout_s=timeout_s, waits=False))
+            wanted, amend = options.replace(cid=cid), amend_of(named.query)
+            return LogOp.pin(
+                await self._pins.pin(wanted, timeout_s=timeout_s, amend=amend, waits=False)
+            )
 
         await self._until_shown(await _change_each(cids, pin, "pinned"), timeout_s)
         return json_response({"Pins": cid_texts(cids)})
@@ -96,14 +98,13 @@ class PinCommands:
         )
         options = await self._backend.pin_options(command.query, timeout_s)
         old, new = [await self._resolve(path) for path in command.arguments]
-        state = await self._pins.latest_state(timeout_s=timeout_s)
-        models = [p for p in map(state.get, (old, new)) if p and type_of(p) == "recursive"]
-        if not models or models[0].cid != old:
+        model = (await self._pins.latest_state(timeout_s=timeout_s)).get(old)
+        if model is None or type_of(model) != "recursive":
             raise APIError(500, "'from' cid was not recursively pinned already")  # the text of Kubo
-        # A pin that an earlier update has replaced would still be removed.
-        is_new_pinned = models[-1].cid == new and not successor_of(models[-1])
-        if new != old and (is_unpinned or not is_new_pinned):
-            pin = options.replace(cid=new, expire_at=options.expire_at or _last_expiry(models))
+        if new != old:
+            pin = options.replace(cid=new)
+            if is_unpinned and not pin.expire_at:  # A replacement would not inherit it.
+                pin = pin.replace(expire_at=as_named(model, pin.name or model.name).expire_at)
             change = self._pins.replace if is_unpinned else self._pins.update
             await change(old, pin, timeout_s=timeout_s)
             with trio.move_on_after(REPLACED_PIN_S), suppress(ProposalRefused):  # This peer stops.
@@ -136,12 +137,6 @@ class PinCommands:
         relative = path.strip("/")
         has_namespace = relative.startswith(("ipfs/", "ipns/", "ipld/"))
         return await self._backend.resolve(relative if has_namespace else f"ipfs/{relative}")
-
-
-def _last_expiry(pins: Sequence[Pin]) -> int | None:
-    """Return the time at which all of ``pins`` have expired, or None if one of them never does."""
-    times = [pin.expire_at or 0 for pin in pins]
-    return max(times) if all(times) else None
 
 
 async def _change_each(

@@ -10,7 +10,7 @@ from node.config.users import Role
 from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.json_objects import ArrayResponse, StreamResponse
-from node.http.option_changes import OptionChanges
+from node.http.option_changes import OptionChanges, query_at
 from node.http.roles import require_role
 from node.http.upload.request import upload_request
 from node.http.upload.uploader import Uploader, with_failure
@@ -41,7 +41,8 @@ class AddHandlers:
         if upload.importing.is_nocopy:  # Kubo then reads the files or URLs that the client names.
             require_role(request.scope, Role.ADMIN, "an upload with nocopy")
         content_type = request.headers.get("content-type", "")
-        changes = OptionChanges(self._backend, request.scope["path"], request.query_params)
+        query = query_at(request.scope["path"], request.query_params)
+        changes = OptionChanges(self._backend, query, is_upload=True)
         lines = with_failure(
             self._uploader.store(upload, content_type, BodyStream(request), changes)
         )

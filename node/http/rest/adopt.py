@@ -13,7 +13,7 @@ from node.content.cluster_pins import Amend
 from node.http.backend import Backend
 from node.http.errors import APIError
 from node.http.json_objects import json_response
-from node.http.option_changes import OptionChanges
+from node.http.option_changes import OptionChanges, query_at
 from pinstate.pin import Pin
 
 
@@ -33,7 +33,9 @@ class AdoptHandlers:
         timeout_s = self._backend.timeout_of(request.query_params)
         options = await self._backend.pin_options(request.query_params)
         pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
-        changes = OptionChanges(self._backend, request.scope["path"], request.query_params)
+        changes = OptionChanges(
+            self._backend, query_at(request.scope["path"], request.query_params)
+        )
         return json_response(await changes.write(self.adopt, pin, timeout_s))
 
     async def adopt(self, pin: Pin, *, timeout_s: float, amend: Amend | None = None) -> Pin:

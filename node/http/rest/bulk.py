@@ -11,7 +11,6 @@ adding or removing a pin again is harmless. IPFS Cluster has no such requests.
 
 :mod:`node.http.rest.pin_import` describes what happens to a CID that is pinned already.
 ``DELETE /raft/unchanged-pins`` takes whole pins, and removes each only if it is still stored like that.
-``POST /raft/keep-names/pins`` lets each pin keep its names.
 
 Read the response while you send the body, or send a few thousand lines at a time: the server reads
 no more lines while the client reads no results.
@@ -35,6 +34,7 @@ from node.http.backend import Backend
 from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, other_names_json, parse_object
+from node.http.option_changes import query_at
 from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of
 from node.http.rest.pin_import import PinImport
@@ -83,11 +83,9 @@ class BulkHandlers:
     async def _change(self, request: Request) -> StreamResponse:
         if had_last_slash(request.scope):  # An empty list would succeed, although no pin changes.
             raise APIError(400, "the CID after /pins/ is missing; send a list of pins to /pins")
-        query, body = request.query_params, BodyStream(request)
+        query, body = query_at(request.scope["path"], request.query_params), BodyStream(request)
         require_admin = partial(require_role, request.scope, Role.ADMIN)
-        keeps_names = request.scope["path"].startswith(KEEP_NAMES_PATH)
-        lines = self.change(request.method, query, body, require_admin, keeps_names=keeps_names)
-        return StreamResponse(await lines)
+        return StreamResponse(await self.change(request.method, query, body, require_admin))
 
     async def change(
         self,
@@ -95,8 +93,6 @@ class BulkHandlers:
         query: QueryParams,
         body: AsyncIterator[bytes],
         require_admin: Callable[[str], None],
-        *,
-        keeps_names: bool,
     ) -> AsyncGenerator[list[JSONObject]]:
         """Return the lines of the response. Raises ``APIError`` if an option in ``query`` is malformed.
 
@@ -105,9 +101,7 @@ class BulkHandlers:
         change: _Change = self._remove
         if method == "POST":
             options = await self._backend.pin_options(query)
-            change = PinImport(
-                self._backend, query, options, require_admin, keeps_names=keeps_names
-            ).add
+            change = PinImport(self._backend, query, options, require_admin).add
         return _results(body, change, self._backend.timeout_of(query))
 
     async def _remove(self, fields: JSONObject, timeout_s: float) -> JSONObject:

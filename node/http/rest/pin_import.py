@@ -6,7 +6,7 @@ leader still has exactly that pin, and keeps its holders. With ``"is_exact": tru
 it is, of any type, and ``expected`` is null if the leader must lack the pin. Only an admin may do that.
 
 Each write renews the pin's date. With ``keep-dates=true``, ``node.content.placement.pin_dates`` decides.
-No line drops a name of a pin that keeps its names.
+A line writes only its own name (``pin_merging``), unless it has ``expected`` and the pin has one name.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ import trio
 from starlette.datastructures import QueryParams
 
 from node.api.pin_lists import KEEP_DATES
-from node.api.pin_names import NAMES_KEY, keeping_names, keeps_names, only_recorded
+from node.api.pin_names import NAMES_KEY, has_record, only_recorded
 from node.content.placement.pin_dates import date_of
 from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
@@ -36,8 +36,6 @@ class PinImport:
         query: QueryParams,
         options: Pin,
         require_admin: Callable[[str], None],
-        *,
-        keeps_names: bool,
     ) -> None:
         """``options`` are those in ``query``."""
         self._consensus = backend.consensus
@@ -45,7 +43,6 @@ class PinImport:
         self._query = query
         self._require_admin = require_admin
         self._options = options
-        self._keeps_names = keeps_names
         self._keeps_dates = flag(query, KEEP_DATES)
 
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
@@ -57,8 +54,6 @@ class PinImport:
             return
         deadline = trio.current_time() + timeout_s
         pin = pin_of_json(fields, self._options)
-        if self._keeps_names:
-            pin = keeping_names(pin)
         listed = _as_listed(fields) if self._keeps_dates else None
         await self._check_expiry(pin, deadline)
         if self._keeps_options(fields):
@@ -66,7 +61,8 @@ class PinImport:
         elif "expected" in fields:
             await self._correct(fields["expected"], pin, _left_s(deadline))
         else:
-            await self._pins.pin(pin, timeout_s=_left_s(deadline), listed=listed)
+            amend = None if pin.pin_update else _whole
+            await self._pins.pin(pin, timeout_s=_left_s(deadline), amend=amend, listed=listed)
 
     async def _check_expiry(self, pin: Pin, deadline: float) -> None:
         if pin.expire_at:
@@ -82,15 +78,14 @@ class PinImport:
             # Each attempt to commit passes the latest pin. An older one could bring a removed name back.
             if stored is None:
                 return pin
-            new = with_given_options(stored, pin, fields, self._query, self._pins.reached_ns)
+            new = with_given_options(stored, pin, fields, self._query)
             return new.replace(pin_update=None)
 
         stored = await self._pins.ensure(pin, timeout_s=_left_s(deadline), listed=listed)
         new = self._pins.decided(pin, stored, amend, listed)
         if new != stored.replace(pin_update=None):
             await self._check_expiry(new, deadline)
-            wanted = amend(pin, stored)
-            await self._pins.pin(wanted, timeout_s=_left_s(deadline), amend=amend, listed=listed)
+            await self._pins.pin(new, timeout_s=_left_s(deadline), amend=amend, listed=listed)
 
     def _keeps_options(self, fields: JSONObject) -> bool:
         return not (fields.get("type") or "expected" in fields or self._options.pin_update)
@@ -122,7 +117,7 @@ class PinImport:
             old = None if fields["expected"] is None else pin_from_json(fields["expected"])
         if not new.cid or (old and old.cid != new.cid):
             raise APIError(400, "the pin needs a CID, and the expected pin must have the same one")
-        if old and keeps_names(old):
+        if old:
             new = self._with_names_of(old, new)
         if old and old.max_depth and not new.max_depth:
             raise APIError(409, "a recursive pin cannot become a direct one; unpin it first")
@@ -130,17 +125,24 @@ class PinImport:
 
     def _with_names_of(self, old: Pin, new: Pin) -> Pin:
         """Return ``new`` with the names of ``old``. ``check --repair`` may have dropped all metadata."""
+        if not (has_record(old) or has_record(new)):
+            return new  # The name of ``old`` may be one that Go has mixed in.
         old = only_recorded(old)
-        if old.metadata and keeps_names(old) and not keeps_names(new):
+        if old.metadata and has_record(old) and not has_record(new):
             new = new.replace(metadata={**(new.metadata or {}), NAMES_KEY: old.metadata[NAMES_KEY]})
         with bad_request("the pin's name is not Unicode text"):
-            return self._pins.decided(new, old, listed=new)
+            return self._pins.decided(new, old, _whole, new)
 
     async def _write_over(self, old: Pin | None, new: Pin, timeout_s: float) -> None:
         deadline = trio.current_time() + timeout_s
         if not all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s)):
             raise APIError(409, "the pin was written or removed meanwhile, and stays as it is now")
         await self._pins.finish_write(new, deadline)
+
+
+def _whole(pin: Pin, _stored: Pin | None) -> Pin:
+    """Keep no stored option, because an exported pin gives them all."""
+    return pin
 
 
 def _left_s(deadline: float) -> float:

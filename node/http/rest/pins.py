@@ -17,15 +17,17 @@ from starlette.responses import Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS_PATH, SHOW_REPLACED
+from node.api.pin_names import seen_as
+from node.api.pin_query import KEEP_NAMES_PATH, KEEP_OPTIONS, KEEP_OPTIONS_PATH, SHOW_REPLACED
 from node.config import users
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
+from node.content.cluster_pins import Amend
 from node.http.backend import Backend
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import StreamResponse, json_response, marked_if_broken, other_names_json
-from node.http.option_changes import OptionChanges
-from node.http.pin_options import cid_of, flag, wanted_types
+from node.http.option_changes import OptionChanges, query_at
+from node.http.pin_options import amend_of, cid_of, flag, wanted_types
 from node.http.roles import REST_ROLES, require_role, role_of
 from node.pinset.stored_state import look_up, pages_of
 from pinstate.pin import Pin
@@ -36,7 +38,8 @@ from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
 
 _NOT_PINNED: Final = "pin is not part of the pinset"
-_PIN_PATH: Final = re.compile(r"/pins/((?:Qm|b)\w+)")
+_PIN_PATH: Final = re.compile(rf"({KEEP_NAMES_PATH}|)/pins/((?:Qm|b)\w+)")
+_NOT_PLAIN: Final = re.compile(f"{SHOW_REPLACED}|{KEEP_OPTIONS}".encode())
 
 
 class PinHandlers:
@@ -44,7 +47,7 @@ class PinHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._last_query: dict[bytes, tuple[Pin, float]] = {}
+        self._last_query: dict[tuple[str, bytes], tuple[Pin, float, Amend]] = {}
 
     def routes(self) -> list[Route]:
         return [
@@ -66,15 +69,11 @@ class PinHandlers:
 
         async def serve(scope: Scope, receive: Receive, send: Send) -> None:
             handler = app
-            is_plain = SHOW_REPLACED.encode() not in scope["query_string"]
-            if (
-                scope["method"] == "POST"
-                and is_plain
-                and (cid := _PIN_PATH.fullmatch(scope["path"]))
-            ):
+            is_plain = scope["method"] == "POST" and not _NOT_PLAIN.search(scope["query_string"])
+            if is_plain and (found := _PIN_PATH.fullmatch(scope["path"])):
                 try:
                     require_role(scope, role)
-                    handler = await self._pin(cid[1], scope["query_string"])
+                    handler = await self._pin(found[1], found[2], scope["query_string"])
                 except EXPECTED_ERRORS as error:
                     handler = Failure.of(error).response()
             await handler(scope, receive, send)
@@ -82,27 +81,33 @@ class PinHandlers:
         return serve
 
     async def _add(self, request: Request) -> Response:
-        options, timeout_s = await self._parse_query(request.scope["query_string"])
+        options, timeout_s, _ = await self._parse_query("", request.scope["query_string"])
         pin = options.replace(cid=await self._backend.resolve(request.path_params["path"]))
-        changes = OptionChanges(self._backend, request.scope["path"], request.query_params)
+        changes = OptionChanges(
+            self._backend, query_at(request.scope["path"], request.query_params)
+        )
         return json_response(await changes.write(self._backend.pins.pin, pin, timeout_s))
 
-    async def _pin(self, path: str, query: bytes) -> Response:
-        options, timeout_s = await self._parse_query(query)
+    async def _pin(self, start: str, path: str, query: bytes) -> Response:
+        options, timeout_s, amend = await self._parse_query(start, query)
         pin = options.replace(cid=await self._backend.resolve(path))
-        body = pin_to_json(await self._backend.pins.pin(pin, timeout_s=timeout_s))
+        written = await self._backend.pins.pin(pin, timeout_s=timeout_s, amend=amend)
+        body = pin_to_json(seen_as(written, pin.name))
         return Response(msgspec.json.encode(body) + b"\n", media_type="application/json")
 
-    async def _parse_query(self, text: bytes) -> tuple[Pin, float]:
-        """Return the options and the timeout. A client usually sends the same ones with each pin."""
-        if (parsed := self._last_query.get(text)) is None:
-            query, began = QueryParams(text), trio.current_time()
+    async def _parse_query(self, start: str, text: bytes) -> tuple[Pin, float, Amend]:
+        """Return the options, the timeout and the rule for a stored pin. ``start`` begins the path.
+
+        A client usually sends the same query with each pin.
+        """
+        if (parsed := self._last_query.get((start, text))) is None:
+            query, began = query_at(start, QueryParams(text)), trio.current_time()
             options = await self._backend.pin_options(query)
             timeout_s = self._backend.timeout_of(query)
             if options.expire_at:  # An expiry depends on the time of the request.
-                return options, timeout_s - (trio.current_time() - began)
-            parsed = options, timeout_s
-            self._last_query = {text: parsed}
+                return options, timeout_s - (trio.current_time() - began), amend_of(query)
+            parsed = options, timeout_s, amend_of(query)
+            self._last_query = {(start, text): parsed}
         return parsed
 
     async def _remove(self, request: Request) -> Response:

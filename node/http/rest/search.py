@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from functools import cache
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -13,8 +14,9 @@ from starlette.routing import Route
 
 from keys.peer_id import PeerID
 from node import limits
-from node.api.pin_names import keeps_names, other_names
+from node.api.pin_names import has_record, names_of, without_expired
 from node.api.search_query import SEARCH_PATH
+from node.escaping import MAX_SHOWN_NAMES
 from node.http.backend import Backend
 from node.http.json_objects import other_names_json
 from node.http.rest.pins import read_pinset
@@ -75,10 +77,15 @@ class SearchHandlers:
         name_of = cache(self._name_of)
         found: list[object] = []
         for batch in batched(hits, limits.MAX_STREAM_CHUNK_PINS):
-            shared = [hit.pin.cid for hit in batch if keeps_names(hit.pin)]
+            shared = [hit.pin.cid for hit in batch if has_record(hit.pin)]
             stored = await self._backend.consensus.index.get_all(shared) if shared else []
             wholes = {hit.pin.cid: hit.pin for hit in stored}
-            for pin, created_ms in batch:
+            names = {cid: names_of(whole, now_ns) for cid, whole in wholes.items()}
+            for found_pin, created_ms in batch:
+                pin = without_expired(
+                    found_pin, 0
+                )  # Release 0.8 may have stored an expired name as shown.
+                others = (name for name in names.get(pin.cid, ()) if name != pin.name)
                 holders = everyone if pin.is_everywhere else pin.allocations or ()
                 created_ns = min(max(created_ms, 0), _LAST_MS) * _NANOSECONDS_PER_MS
                 whole = wholes.get(pin.cid, pin)  # A view has only one of the names.
@@ -91,7 +98,7 @@ class SearchHandlers:
                         "created": time_text(created_ns),
                         "holders": {peer_text(peer): name_of(peer) for peer in holders},
                     }
-                    | other_names_json(other_names(whole, pin.name, now_ns))
+                    | other_names_json([*islice(others, MAX_SHOWN_NAMES)])
                 )
             await trio.lowlevel.checkpoint()
         return found

@@ -192,6 +192,9 @@ class Directory:
             ipfs=self.ipfs.get(peer, IPFSDescription()),
         )
 
+    def may_have_go_member(self) -> bool:
+        return False
+
     def name_of(self, peer: PeerID) -> str:
         return self.latest(peer).peername
 

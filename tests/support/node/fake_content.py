@@ -88,6 +88,9 @@ class FakeContent:
     def keeps_uploads(self, peer: PeerID) -> bool:
         return False
 
+    def may_have_go_member(self) -> bool:
+        return False
+
     async def describe_self(self) -> PeerDescription:
         return self.descriptions[0]
 

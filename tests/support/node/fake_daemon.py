@@ -44,7 +44,7 @@ class FakeDaemon:
     answers: dict[str, Answer | Callable[[Request], Answer]] = field(default_factory=dict)
     """By method and path. The last one wins over the recorded answer of a real peer."""
     requests: list[Request] = field(default_factory=list)
-    """Without the questions for the time."""
+    """Without the questions for the time, and without the tries of a route for names that it lacks."""
     clock_offsets_s: tuple[int | None, ...] = (0,)
     """How far each member's clock is ahead of this machine's. None is a member that does not answer."""
 
@@ -55,7 +55,11 @@ class FakeDaemon:
     def answer(self, request: Request) -> Answer:
         if request.name == f"GET /pins/{cid_text(CLOCK_CID)}":
             return ndjson({"peer_map": dict(enumerate(map(_clock_status, self.clock_offsets_s)))})
-        self.requests.append(request)
+        is_try = (
+            request.name == "GET /raft/keep-names/add" or request.query.get("keep-names") == "false"
+        )
+        if not is_try or request.name in self.answers:
+            self.requests.append(request)
         found = self.answers.get(request.name, Answer(b'{"code":404,"message":"not found"}', 404))
         return found if isinstance(found, Answer) else found(request)
 

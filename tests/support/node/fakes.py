@@ -15,10 +15,10 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node.account.space import SpaceAccount
-from node.api.pin_names import merged
+from node.api.pin_merging import merged
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
-from node.content.cluster_pins import ClusterPins, NotPinned
+from node.content.cluster_pins import ClusterPins, NotPinned, RemovedName
 from node.content.members.member_space import MemberSpace
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.pin_sizes import PinSize
@@ -359,6 +359,8 @@ class FakeClusterPins:
         pass
 
     async def pin(self, pin: Pin, *, timeout_s: float, amend: object = None, **_: object) -> Pin:
+        if amend:
+            amend(pin, None)
         if pin.pin_update:
             return await self.update(pin.pin_update, pin, timeout_s=timeout_s)
         if not pin.is_everywhere:
@@ -382,7 +384,7 @@ class FakeClusterPins:
     async def ensure(self, pin: Pin, *, timeout_s: float, **_: object) -> Pin:
         return self.find(pin.cid) or await self.pin(pin, timeout_s=timeout_s)
 
-    async def replace(self, old: bytes, pin: Pin, *, timeout_s: float) -> Pin:
+    async def replace(self, old: bytes, pin: Pin, *, timeout_s: float, name=None) -> Pin:
         pin = await self.update(old, pin, timeout_s=timeout_s)
         await self.consensus.log_pin(marked(self._get(old), pin.cid), timeout_s=timeout_s)
         return pin
@@ -391,6 +393,11 @@ class FakeClusterPins:
         pin = self._get(cid)
         await self.consensus.log_unpin(pin, timeout_s=timeout_s)
         return pin
+
+    async def unpin_name(self, cid: bytes, name: str, *, timeout_s: float) -> RemovedName:
+        if name != self._get(cid).name:
+            raise NotPinned
+        return RemovedName(await self.unpin(cid, timeout_s=timeout_s), [])
 
     async def latest_state(self, *, timeout_s: float = 0) -> PinState:
         await self.consensus.ready(timeout_s=timeout_s)

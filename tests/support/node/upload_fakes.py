@@ -208,6 +208,9 @@ class Cluster(FakeIPFS):
 
     recover = status
 
+    def may_have_go_member(self) -> bool:
+        return False
+
     def latest(self, peer: PeerID) -> PeerDescription:
         if peer != OWN and self.holders[peer].is_known_as_failed:
             return PeerDescription(id=str(peer), error="cannot connect")

@@ -1,4 +1,4 @@
-"""`--keep-names` and `pin rm --name` take routes that older daemons lack, and tell what they did."""
+"""The commands take routes that keep the names of a pin, and tell what they did."""
 
 import json
 import shlex
@@ -6,14 +6,15 @@ import sys
 
 import pytest
 
-from node.api.pin_names import keeping_names, merged, views, without_record
+from node.api.pin_merging import merged
+from node.api.pin_names import views, without_record
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
 from tests.support.node.fake_daemon import Answer, ndjson
 
 KEEP = "/raft/keep-names"
-ONE = merged(keeping_names(Pin.of(raw_sha256_cid(b"a"), name="monthly")), None, 10**18, 0)
+ONE = Pin.of(raw_sha256_cid(b"a"), name="monthly", timestamp=10**18)
 TWO = merged(Pin.of(ONE.cid, name="daily\x1b"), ONE, 11 * 10**17, 0)
 CID = ONE.cid_text
 
@@ -53,10 +54,29 @@ def test_removal_of_a_name_needs_cids_and_takes_no_force(ask, daemon, words) -> 
     assert (2, []) == (ask(f"pin rm {words}").code, daemon.requests)
 
 
-def test_replaced_name_tells_of_the_flag_and_a_kept_one_is_shown(ask, daemon) -> None:
-    replaced = {"replaced": {"name": {"old": "monthly", "new": "daily"}}}
-    daemon.answers[f"POST /pins/{CID}"] = ndjson(pin_to_json(ONE) | replaced)
-    assert "With --keep-names" in ask(f"pin add --ns --name daily {CID}").err
+@pytest.mark.parametrize(
+    ("line", "route"),
+    [
+        ("add file", f"POST {KEEP}/add"),
+        ("add --keep-options file", f"POST {KEEP}/add"),
+        (f"pin add --ns {CID}", f"POST {KEEP}/pins/{CID}"),
+        (f"pin update --ns {CID} {CID}", f"POST {KEEP}/pins/{CID}"),
+        ("pin add -", f"POST {KEEP}/pins"),
+        ("pin import -", f"POST {KEEP}/pins"),
+    ],
+)
+def test_write_without_a_flag_takes_the_route_on_which_0_8_keeps_names(ask, daemon, line, route):
+    answer = {"cid": CID, "name": "file", "outcome": "done", "error": ""}
+    daemon.answers[f"GET {KEEP}/add"] = Answer(b'{"message": "", "outcome": "not-done"}', 405)
+    daemon.answers[route] = ndjson([answer] if line.startswith("add") else answer)
+
+    assert (0, [route]) == (ask(line).code, changes(daemon))
+
+
+def test_upload_tells_of_the_other_names_and_of_what_the_pin_keeps(ask, daemon) -> None:
+    added = [{"name": "file", "cid": CID, "replaced": {}, "kept": ["expire_at"]}]
+    daemon.answers["POST /add"] = Answer(json.dumps(added).encode())
+    assert "the pin keeps its expire_at" in ask("add -Q --name b --expire-in 1h file").err
 
     added = [{"name": "file", "cid": CID, "replaced": {}, "other_names": ["", "a\x1b"]}]
     daemon.answers["POST /add"] = Answer(json.dumps(added).encode())
@@ -79,13 +99,13 @@ def test_removal_tells_that_the_content_stays_and_does_not_wait_for_it(ask, daem
 
 def test_undo_of_one_name_is_a_command_with_that_names_date(ask, daemon, monkeypatch) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    daemon.answers[f"DELETE /pins/{CID}"] = ndjson(pin_to_json(ONE.replace(timestamp=12 * 10**17)))
+    daemon.answers[f"DELETE /pins/{CID}"] = ndjson(pin_to_json(views(TWO)[0]))
 
     _, line, *words = shlex.split(ask(f"pin rm {CID}").out.splitlines()[-1])
 
-    expected = pin_to_json(without_record(views(ONE)[0]))
-    assert json.loads(line).items() <= expected.items()
-    assert (expected["timestamp"], "--keep-names") == (json.loads(line)["timestamp"], words[-1])
+    expected, listed = pin_to_json(without_record(views(TWO)[0])), json.loads(line)
+    assert listed == {key: expected[key] for key in listed}
+    assert (expected["timestamp"], False) == (listed["timestamp"], "--keep-names" in words)
 
 
 def test_dry_run_of_a_list_shows_the_new_name_and_the_refused_removal(ask) -> None:
@@ -95,10 +115,11 @@ def test_dry_run_of_a_list_shows_the_new_name_and_the_refused_removal(ask) -> No
     assert (1, True) == (removed.code, removed.out.startswith(f"refused     {CID}"))
 
 
-def test_list_from_a_search_removes_and_undoes_only_its_name(run, ask, daemon, monkeypatch) -> None:
+@pytest.mark.parametrize("hit", [ONE, views(TWO)[0]], ids=["had one name", "had two"])
+def test_list_from_a_search_removes_and_undoes_only_its_name(run, ask, daemon, monkeypatch, hit):
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     daemon.answers["DELETE /pins"] = ndjson({"outcome": "done", "error": ""})
-    listed = json.dumps(pin_to_json(views(TWO)[0])).encode()
+    listed = json.dumps(pin_to_json(hit)).encode()
 
     ran = run("--host", daemon.url, "pin", "rm", "-", stdin=listed)
 
@@ -111,3 +132,12 @@ def test_listing_tells_of_the_names_that_its_table_lacks(ask, daemon) -> None:
 
     assert f'{CID} is also named "monthly"\n' == ask(f"pin ls {CID}").err
     assert ask("pin ls").err.startswith("1 of these")
+
+
+def test_table_shows_a_living_name_although_0_8_has_stored_an_expired_one(ask, daemon) -> None:
+    pin = merged(Pin.of(CID, name="scratch", expire_at=10**18), ONE, 10**17, 0)
+    daemon.answers["GET /allocations"] = ndjson(pin_to_json(pin.replace(name="scratch")))
+
+    table = ask("pin ls").out
+
+    assert (True, False) == ("monthly" in table, "scratch" in table)

@@ -34,7 +34,7 @@ def test_pin_add_says_how_many_peers_hold_the_content(run: Run, daemon: FakeDaem
 
 
 def test_pin_add_adopts_at_one_python_daemon_only(run: Run, daemon: FakeDaemon) -> None:
-    route, adopt = f"POST /raft/adopt/{CID_V0}", ("pin", "add", "--adopt", "--no-status")
+    route, adopt = f"POST /raft/keep-names/adopt/{CID_V0}", ("pin", "add", "--adopt", "--no-status")
 
     assert "Go peer" in run("--host", daemon.url, *adopt, CID_V0).err
     daemon.answers[route] = daemon.answers[f"POST /pins/{CID_V0}"]
@@ -47,7 +47,7 @@ def test_pin_add_adopts_at_one_python_daemon_only(run: Run, daemon: FakeDaemon) 
     assert "reads no list" in run("--host", daemon.url, *adopt, "-").err
     assert f"added  {CID_V0}\n" == run("--host", daemon.url, *adopt, CID_V0).out
 
-    assert [route, route] == [request.name for request in daemon.requests]
+    assert [route] == [request.name for request in daemon.requests]
 
 
 def test_pin_add_names_the_reason_why_a_peer_does_not_hold_the_content(
@@ -351,7 +351,7 @@ def test_pin_add_says_what_it_has_replaced(run: Run, daemon: FakeDaemon) -> None
     ran = run("--host", daemon.url, "pin", "add", "--no-status", CID_V0)
 
     assert (0, f"added  {CID_V0}\n") == (ran.code, ran.out)
-    assert '  name: "a\\u001b[2J" -> none\nWith --keep-options' in ran.err
+    assert '  name: "a\\u001b[2J" -> none\n' in ran.err
 
 
 def test_pin_add_replaces_nothing_at_a_peer_that_cannot_keep_options(
@@ -360,4 +360,4 @@ def test_pin_add_replaces_nothing_at_a_peer_that_cannot_keep_options(
     ran = run("--host", daemon.url, "pin", "add", "--keep-options", CID_V0)
 
     assert "Go peer" in ran.err
-    assert [f"POST /raft/keep-options/pins/{CID_V0}"] == [each.name for each in daemon.requests]
+    assert [] == [each.name for each in daemon.requests]

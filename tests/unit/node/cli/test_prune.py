@@ -8,7 +8,7 @@ import pytest
 
 from node.api.errors import NotDone
 from node.api.pin_lists import UNCHANGED_PATH
-from node.api.pin_names import keeping_names, merged
+from node.api.pin_merging import merged
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_fields import time_text
@@ -51,7 +51,7 @@ class Versions:
     def share(self, cid) -> None:
         """Let another job write the pin."""
         stored = pin_from_json(self.pins[cid])
-        pin = merged(keeping_names(stored.replace(name="monthly")), stored, time.time_ns(), 0)
+        pin = merged(stored.replace(name="monthly"), stored, time.time_ns(), 0)
         self.daemon.answers[f"GET /allocations/{cid}"] = ndjson(pin_to_json(pin))
         self.shared[cid] = {"other_names": ["monthly"]}
 

@@ -21,6 +21,7 @@ BROKEN = ("cut", "stalls", "garbage")
 """The daemon applies the change, but its answer is useless."""
 FAULTS = (*NOT_DONE, *IN_DOUBT, *BROKEN, "invalid", "out_of_sync")
 
+UPLOAD_PATH = "/raft/keep-names/add"
 _ERRORS = {
     "no_leader": (503, {"message": "no leader", "outcome": "no-leader"}),
     "busy": (503, {"message": "too many requests", "outcome": "not-done"}),
@@ -56,6 +57,11 @@ class World:
 
     @asynccontextmanager
     async def send(self, request: httpx.Request, wait_s: float):
+        # The faults are for the upload itself. ``test_routes.py`` covers the question for its route.
+        if (request.method, request.url.path) == ("GET", UPLOAD_PATH):
+            async with aclosing(self._chunks(b"{}", "", {})) as chunks:
+                yield httpx.Response(405), chunks
+            return
         fault, timeouts = self.fault_of(request.url.host), request.extensions["timeout"]
         self.attempts.append((request.url.host, fault))
         self.clock_s += 0.001
@@ -113,4 +119,4 @@ def _success(request: httpx.Request) -> bytes:
     if request.url.path == "/allocations":
         return b"".join(json.dumps({"cid": cid}).encode() + b"\n" for cid in CIDS)
     pin = {"cid": CIDS[0]}
-    return json.dumps([pin] if request.url.path == "/add" else pin).encode()
+    return json.dumps([pin] if request.url.path == UPLOAD_PATH else pin).encode()

@@ -90,18 +90,32 @@ async def test_refused_pin_is_not_committed(
     assert not member.consensus.committed
 
 
-async def test_updated_pin_keeps_the_options_of_the_old_one(autojump_clock) -> None:
+@pytest.mark.parametrize(("name", "inherits_expiry"), [("", True), ("old", True), ("new", False)])
+async def test_updated_pin_keeps_the_options_of_the_old_one(autojump_clock, name, inherits_expiry):
     old = _pin(1, THIRD_ID, name="old", metadata={"k": "v"}, expire_at=9 * NANOSECONDS_PER_S)
     member = _member(old)
 
     committed = await member.pins().pin(
-        Pin.of(NEW_CID, name="new").replace(pin_update=CID), timeout_s=5
+        Pin.of(NEW_CID, name=name).replace(pin_update=CID), timeout_s=5
     )
 
-    assert committed == old.replace(
-        cid=NEW_CID, name="new", pin_update=CID, timestamp=committed.timestamp, origins=()
-    )
+    expected = old.replace(cid=NEW_CID, name=name or "old", pin_update=CID, origins=())
+    expiry = old.expire_at if inherits_expiry else None
+    assert committed == expected.replace(timestamp=committed.timestamp, expire_at=expiry)
     assert 2 == len(member.consensus.pins)
+
+
+@pytest.mark.parametrize("write", ["update", "replace"])
+@pytest.mark.parametrize(("factor", "is_linked"), [(1, False), (-1, True)])
+async def test_new_version_that_go_could_repin_does_not_point_to_an_expiring_pin(
+    autojump_clock, write, factor, is_linked
+) -> None:
+    member = _member(_pin(factor, THIRD_ID, name="old", expire_at=9 * NANOSECONDS_PER_S))
+    member.directory.may_have_go_member = lambda: True
+
+    committed = await getattr(member.pins(), write)(CID, Pin.of(NEW_CID), timeout_s=5)
+
+    assert is_linked == (committed.pin_update == CID)
 
 
 async def test_pin_that_this_peer_has_not_applied_yet_can_be_removed() -> None:

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node.api.pin_merging import as_given
 from node.content.cluster_pins import PinConflict
 from node.content.placement.copy_rules import is_version_of
 from node.content.placement.cordon import Cordon
@@ -69,7 +70,7 @@ async def test_old_holders_stay_until_the_new_one_has_the_content(
     )
     del member.monitor.space[THIRD]
 
-    await member.pins().pin(new, timeout_s=5)
+    await member.pins().pin(new, timeout_s=5, amend=partial(as_given, factors=(1, 1)))
 
     assert ([both, [OWN]] if is_stored else [both]) == _commits(member)
 
@@ -165,7 +166,7 @@ async def test_moves_of_different_tasks_stay_apart_under_a_go_leader(
 
 
 @pytest.mark.parametrize("known", [[], [_pin(1, OWN)]])
-@pytest.mark.parametrize("new", [_pin(-1), _pin(1, OWN).replace(name="new")])
+@pytest.mark.parametrize("new", [_pin(-1), _pin(1, OWN).replace(metadata={"new": "1"})])
 async def test_write_is_answered_when_this_peer_has_applied_it(autojump_clock, known, new) -> None:
     member = _member(*known)
 

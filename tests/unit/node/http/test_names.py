@@ -1,6 +1,7 @@
 """No request to the HTTP APIs drops the name of another job, or takes that job's content."""
 
 import json
+import shlex
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
@@ -9,7 +10,8 @@ import pytest
 import trio
 
 from node.api.pin_lists import removal_of
-from node.api.pin_names import NAMES_KEY, keeping_names, merged, names_of, views, without_record
+from node.api.pin_merging import merged
+from node.api.pin_names import NAMES_KEY, names_of, views, without_record
 from node.content.cluster_pins import PinConflict
 from node.content.placement.replaced_pins import marked, successor_of
 from node.http.pinning_service import build_pinning_service
@@ -18,7 +20,7 @@ from node.pinset.pin_clock import PinClock
 from pinstate.cid import cid_text, raw_sha256_cid
 from pinstate.pin import NANOSECONDS_PER_S as S
 from pinstate.pin import Pin, PinMode, PinType
-from pinstate.pin_json import pin_to_json
+from pinstate.pin_json import pin_to_json, time_text
 from pinstate.state import PinState
 from raft_over_libp2p.errors import ProposalRefused
 from tests.support.node.cluster_fakes import OTHER, THIRD
@@ -28,6 +30,8 @@ from tests.unit.node.content.replication.rounds_rig import CID, member_with
 TEXT, KEEP = cid_text(CID), "/raft/keep-names"
 NEXT = raw_sha256_cid(b"next")
 NOW_S = 100
+CTL = "mode=recursive&replication-max=0&replication-min=0&shard-size=0&user-allocations="
+"""What ``ipfs-cluster-ctl pin add`` sends for the options that its user has not given."""
 
 
 def named(*names: tuple[str, int], cid: bytes = CID) -> Pin:
@@ -35,7 +39,7 @@ def named(*names: tuple[str, int], cid: bytes = CID) -> Pin:
     pin = None
     for date_s, (text, expire_s) in enumerate(names, 1):
         request = Pin.of(cid, name=text, timestamp=date_s * S, expire_at=expire_s * S or None)
-        pin = merged(keeping_names(request), pin, date_s * S, 0)
+        pin = merged(request, pin, date_s * S, 0)
     return pin
 
 
@@ -52,7 +56,7 @@ def serving(tmp_path):
         await trio.sleep_until(NOW_S)
         member, config = member_with(*pins), api_config(tmp_path)
         consensus, content = member.consensus, member.content()
-        consensus.unseen = latest and PinState([latest])
+        consensus.unseen = PinState([latest]) if latest and latest not in pins else None
         if not knows_time:
             member.clock_offsets_s = {OTHER: -60, THIRD: 60}
         backend = fake_backend(consensus, config, content=content)
@@ -87,6 +91,8 @@ async def view(peer, name: str) -> dict:
     ("path", "line"),
     [
         (f"/pins/{TEXT}?name=b", None),
+        (f"/pins/{TEXT}?{CTL}&name=b", None),
+        (f"{KEEP}/pins/{TEXT}?name=b&keep-names=false", None),
         (f"/pins/{TEXT}?name=b&mode=direct&replication=1&show-replaced=true", None),
         (f"/pins/{TEXT}?name=b&meta-{NAMES_KEY}={TWO.metadata[NAMES_KEY]}", None),
         (f"/pins/{TEXT}?name=b&pin-update={cid_text(NEXT)}", None),
@@ -97,9 +103,7 @@ async def view(peer, name: str) -> dict:
     ],
 )
 @pytest.mark.parametrize("is_seen", [True, False], ids=["seen", "unseen"])
-async def test_write_without_the_flag_adds_its_name(
-    autojump_clock, serving, path, line, is_seen
-) -> None:
+async def test_write_adds_its_name(autojump_clock, serving, path, line, is_seen) -> None:
     model = Pin.of(NEXT)
     async with serving(model, *[ONE] * is_seen) as peer:
         peer.consensus.unseen = PinState([model, ONE])
@@ -112,20 +116,64 @@ async def test_write_without_the_flag_adds_its_name(
         assert ("b", NOW_S * S) == (pin.name, pin.timestamp)
 
 
-@pytest.mark.parametrize("path", [f"/pins/{TEXT}", f"/pins/{TEXT}?keep-options=true", "/pins"])
+@pytest.mark.parametrize("start", ["", KEEP])
+@pytest.mark.parametrize("path", [f"/pins/{TEXT}", "/pins"])
 @pytest.mark.parametrize("is_stored", [True, False])
-async def test_flag_keeps_the_name_of_a_pin_that_had_no_record(
-    autojump_clock, serving, path, is_stored
+async def test_no_name_is_a_name_and_only_a_second_name_brings_a_record(
+    autojump_clock, serving, start, path, is_stored
 ) -> None:
-    async with serving(*[Pin.of(CID, name="monthly", timestamp=S)] * is_stored) as peer:
-        await send(peer, "POST", KEEP + path, {"cid": TEXT})
-        assert 1 == len(peer.consensus.committed)
-        await send(peer, "POST", f"/pins/{TEXT}?name=b")
+    async with serving(*[named(("monthly", 500))] * is_stored) as peer:
+        await send(peer, "POST", start + path, {"cid": TEXT})
 
-        assert [*["monthly"] * is_stored, "", "b"] == list(peer.names())
+        assert [*["monthly"] * is_stored, ""] == list(peer.names())
+        assert ((NOW_S, 0), is_stored) == (peer.names()[""], bool(peer.pins.find(CID).metadata))
 
 
-async def test_sharded_pin_refuses_the_flag_and_the_removal_of_its_name(
+@pytest.mark.parametrize(
+    ("stored", "target", "flags"),
+    [
+        (ONE, f"/pins/{TEXT}?{CTL}&name=&expire-in=9s", ["--expire-in=9s"]),
+        (ONE, f"/pins/{TEXT}?replication=1", ["--rmin=1", "--rmax=1"]),
+        (TWO, f"{KEEP}/pins/{TEXT}?keep-names=false&expire-in=9s", ["--expire-in=9s"]),
+        (ONE, f"/raft/keep-options/pins/{TEXT}?expire-in=9s", ["--expire-in=9s"]),
+        (ONE, "/pins?expire-in=9s", ["--expire-in=9s"]),
+        (ONE, "/pins?meta-a=b c", ["--metadata=a=b c"]),
+        (named(("monthly", 500)), "/pins?replication=-1", ["--rmin=-1", "--rmax=-1"]),
+    ],
+)
+async def test_request_that_may_be_an_edit_or_a_second_job_is_refused_with_both_commands(
+    autojump_clock, serving, stored, target, flags
+) -> None:
+    async with serving(stored) as peer:
+        [answer] = await send(peer, "POST", target, {"cid": TEXT})
+
+        edit, job = map(shlex.split, (answer.get("error") or answer["message"]).split("`")[1::2])
+        name = ["--name=monthly"] * ("--expire-in=9s" in flags)
+        pin_add = ["raft-node", "pin", "add"]
+        assert ["echo", TEXT, "|", *pin_add, "--keep-options", *name, *flags, "-"] == edit
+        assert [*pin_add, "--name=NAME", *flags, TEXT] == job
+        assert ("not-done", PinState([stored])) == (answer["outcome"], peer.consensus.pins)
+
+
+@pytest.mark.parametrize("path", [f"{KEEP}/pins/{TEXT}", f"{KEEP}/pins"])
+async def test_job_with_the_flag_and_without_a_name_is_no_edit(autojump_clock, serving, path):
+    async with serving(ONE) as peer:
+        await send(peer, "POST", f"{path}?expire-in=9s&replication=1", {"cid": TEXT})
+
+        assert MONTHLY | {"": (NOW_S, NOW_S + 9)} == peer.names()
+        assert peer.pins.find(CID).is_everywhere
+
+
+async def test_answer_has_the_name_and_the_expiry_of_its_request(autojump_clock, serving) -> None:
+    async with serving(ONE) as peer:
+        [answer] = await send(peer, "POST", f"/pins/{TEXT}?name=b&expire-in=9s")
+        [listed] = await send(peer, "GET", "/allocations")
+
+        assert ("b", time_text((NOW_S + 9) * S)) == (answer["name"], answer["expire_at"])
+        assert ("monthly", time_text(None)) == (listed["name"], listed["expire_at"])
+
+
+async def test_sharded_pin_refuses_a_second_name_and_the_removal_of_its_name(
     autojump_clock, serving
 ) -> None:
     async with serving(Pin.of(CID, name="a").replace(type=PinType.META)) as peer:
@@ -134,12 +182,19 @@ async def test_sharded_pin_refuses_the_flag_and_the_removal_of_its_name(
             assert (409, True) == (error["code"], "sharded" in error["message"])
 
 
-@pytest.mark.parametrize("path", [f"/raft/keep-options/pins/{TEXT}?", "/pins?keep-dates=true&"])
+@pytest.mark.parametrize(
+    "path", [f"/raft/keep-options/pins/{TEXT}?", "/pins?keep-dates=true&keep-options=true&"]
+)
 @pytest.mark.parametrize(
     ("stored", "query", "expected"),
     [
         (TWO, "meta-a=1", MONTHLY | DAILY),
-        (ONE, "expire-in=9s", MONTHLY | {"": (NOW_S, NOW_S + 9)}),
+        (named(("a", 200)), "expire-in=900s", {"a": (NOW_S, NOW_S + 900)}),
+        (
+            named(("a", 200), ("b", 300)),
+            "expire-in=900s",
+            {"a": (1, 200), "b": (2, 300), "": (NOW_S, NOW_S + 900)},
+        ),
         (EXPIRED, "name=daily", MONTHLY | {"daily": (NOW_S, 0)}),
         (named(("a", 500)), "name=b", {"a": (1, 500), "b": (NOW_S, 0)}),
     ],
@@ -153,12 +208,21 @@ async def test_kept_options_give_no_name_the_expiry_of_another(
         assert expected == peer.names()
 
 
-async def test_only_name_can_lower_its_factors_and_keeps_its_date(autojump_clock, serving) -> None:
-    async with serving(ONE) as peer:
-        await send(peer, "POST", "/pins?keep-dates=true&replication=2", {"cid": TEXT})
+@pytest.mark.parametrize("query", ["name=monthly", "keep-options=true"])
+@pytest.mark.parametrize(
+    "stored",
+    [ONE, EXPIRED, views(TWO)[0].replace(timestamp=7 * S)],
+    ids=["one", "expired", "record of 0.8"],
+)
+async def test_only_name_can_lower_its_factors_and_keeps_its_date(
+    autojump_clock, serving, stored, query
+):
+    async with serving(stored) as peer:
+        await send(peer, "POST", f"/pins?keep-dates=true&replication=2&{query}", {"cid": TEXT})
 
         pin = peer.pins.find(CID)
         assert (2, S, MONTHLY) == (pin.replication_factor_max, pin.timestamp, peer.names())
+        assert not pin.metadata
 
 
 async def test_report_names_the_other_names_and_only_the_own_expiry(
@@ -206,7 +270,7 @@ async def test_unchanged_pin_without_a_record_goes_unless_it_is_sharded(
 
 @pytest.mark.parametrize(
     ("old", "query", "name", "expire_s"),
-    [(TWO, "", "", 0), (TWO, "&name=daily", "daily", 500), (EXPIRED, "", "monthly", 0)],
+    [(TWO, "", "", 0), (TWO, "&name=daily", "daily", 500), (EXPIRED, "", "", 0)],
 )
 async def test_new_version_gets_no_name_of_another_job(
     autojump_clock, serving, old, query, name, expire_s
@@ -232,25 +296,33 @@ async def test_repair_takes_no_name_or_metadata_that_go_has_mixed_in(
         assert PinState([right]) == peer.consensus.pins
 
 
-async def test_users_own_value_of_the_records_key_is_stored(autojump_clock, serving) -> None:
-    async with serving() as peer:
-        [pin] = await send(peer, "POST", f"/pins/{TEXT}?meta-{NAMES_KEY}=mine")
+@pytest.mark.parametrize("start", ["", "/raft/keep-options"])
+async def test_users_own_value_of_the_records_key_is_refused(
+    autojump_clock, serving, start
+) -> None:
+    async with serving(TWO) as peer:
+        [error] = await send(peer, "POST", f"{start}/pins/{TEXT}?meta-{NAMES_KEY}=mine")
 
-        assert {NAMES_KEY: "mine"} == pin["metadata"]
+        assert (400, PinState([TWO])) == (error["code"], peer.consensus.pins)
 
 
 @pytest.mark.parametrize(
     ("stored", "outcome"), [(TWO, "done"), (ONE, "not-done"), (EXPIRED, "not-done")]
 )
+@pytest.mark.parametrize("hit", [views(TWO)[1], named(("daily", 0))], ids=["view", "one name"])
 async def test_list_from_a_search_by_name_removes_no_other_name(
-    autojump_clock, serving, stored, outcome
+    autojump_clock, serving, stored, outcome, hit
 ) -> None:
-    line = removal_of(TEXT, views(TWO)[1].metadata)
+    line = removal_of(TEXT, pin_to_json(hit))
     async with serving(stored) as peer:
         [result] = await send(peer, "DELETE", "/pins", line)
 
         assert (outcome, True) == (result["outcome"], "monthly" in peer.names())
-        assert {"cid": TEXT} == removal_of(TEXT, TWO.metadata) == removal_of(TEXT, {NAMES_KEY: 1})
+        assert (
+            {"cid": TEXT}
+            == removal_of(TEXT, pin_to_json(TWO))
+            == removal_of(TEXT, {"name": "a", "metadata": {NAMES_KEY: 1}})
+        )
 
 
 async def test_member_with_a_full_disk_denies_no_name_that_it_has_missed(
@@ -264,26 +336,21 @@ async def test_member_with_a_full_disk_denies_no_name_that_it_has_missed(
         assert 503 == error["code"]
 
 
+@pytest.mark.parametrize("stored", [ONE, TWO])
 @pytest.mark.parametrize(
-    ("stored", "method", "query", "status"),
-    [
-        (Pin.of(CID), "DELETE", "", 200),
-        (Pin.of(CID), "POST", "replication=-1", 200),
-        (Pin.of(CID), "POST", "replication=1", 503),
-        (ONE, "DELETE", "", 503),
-        (ONE, "POST", "replication=-1", 503),
-    ],
+    ("method", "target"),
+    [("DELETE", f"{KEEP}/pins/{TEXT}?name=monthly"), ("POST", f"/pins/{TEXT}?name=b")],
 )
 async def test_copy_that_differs_from_the_leaders_ends_a_write_at_once(
-    autojump_clock, serving, stored, method, query, status
+    autojump_clock, serving, stored, method, target
 ) -> None:
     async with serving(stored) as peer:
         peer.consensus.log_if_unchanged = AsyncMock(return_value=[False])
 
-        response = await peer.rest.request(method, f"/pins/{TEXT}?{query}")
+        response = await peer.rest.request(method, target)
 
-        assert (status, status == 503) == (response.status_code, "differs" in response.text)
-        assert (status == 503) == (PinState([stored]) == peer.consensus.pins)
+        assert (503, True) == (response.status_code, "differs" in response.text)
+        assert PinState([stored]) == peer.consensus.pins
 
 
 @pytest.mark.parametrize(
@@ -299,7 +366,7 @@ async def test_copy_that_differs_from_the_leaders_ends_a_write_at_once(
 )
 @pytest.mark.parametrize(
     ("latest", "knows_time", "stays"),
-    [(TWO, True, True), (ONE, True, False), (EXPIRED, True, False), (EXPIRED, False, True)],
+    [(TWO, True, True), (ONE, True, False), (EXPIRED, True, True), (EXPIRED, False, True)],
     ids=["two", "one", "expired", "no agreed time"],
 )
 async def test_removal_by_cid_is_refused_while_a_pin_has_several_names(
@@ -333,7 +400,7 @@ async def test_content_goes_with_its_last_name_and_each_answer_restores_its_name
         [monthly] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=monthly")
         pin = peer.pins.find(CID)
         assert (["daily"], DAILY) == (monthly.pop("other_names"), peer.names())
-        assert (500 * S, NOW_S * S) == (pin.expire_at, pin.timestamp)
+        assert (500 * S, 2 * S, None) == (pin.expire_at, pin.timestamp, pin.metadata or None)
         [daily] = await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=daily")
         assert (False, None) == ("other_names" in daily, peer.names())
 
@@ -431,6 +498,58 @@ async def test_pinning_service_adds_and_lists_a_name_and_hides_the_record(
         assert {"cid": TEXT, "name": "monthly"} == found["pin"]
 
 
+async def request_ids(peer, *names: str) -> list[str]:
+    answers = [await peer.service.post("/pins", json={"cid": TEXT, "name": name}) for name in names]
+    return [answer.json()["requestid"] for answer in answers]
+
+
+@pytest.mark.parametrize("names", [("a", "b"), ("", "b"), ("a", "")])
+@pytest.mark.parametrize("deleted", [0, 1])
+async def test_deleted_request_takes_only_its_name_even_if_it_is_repeated(
+    autojump_clock, serving, names, deleted
+) -> None:
+    async with serving() as peer:
+        ids = await request_ids(peer, *names)
+
+        answers = [await peer.service.delete(f"/pins/{ids[deleted]}") for _ in range(2)]
+
+        assert [202, 404] == [answer.status_code for answer in answers]
+        left = (await peer.service.get(f"/pins/{ids[1 - deleted]}")).json()
+        assert (ids[1 - deleted], [names[1 - deleted]]) == (left["requestid"], list(peer.names()))
+
+
+@pytest.mark.parametrize(
+    ("body", "old", "new"),
+    [
+        ({"cid": cid_text(NEXT)}, ["b"], ["a"]),
+        ({"cid": cid_text(NEXT), "name": "c"}, ["b"], ["c"]),
+        ({"cid": TEXT, "name": "c"}, ["b", "c"], []),
+        ({"cid": TEXT}, ["b", "a"], []),
+    ],
+)
+async def test_replaced_request_touches_only_its_name(autojump_clock, serving, body, old, new):
+    async with serving() as peer:
+        first, _ = await request_ids(peer, "a", "b")
+
+        answer = (await peer.service.post(f"/pins/{first}", json=body)).json()
+
+        assert (old, new) == (list(peer.names()), list(peer.names(NEXT) or ()))
+        assert successor_of(peer.pins.find(CID)) is None
+        found = (await peer.service.get(f"/pins/{answer['requestid']}")).json()
+        assert {"name": "a"} | body == answer["pin"] == found["pin"]
+
+
+async def test_pages_of_the_pinning_service_list_each_name_once(autojump_clock, serving) -> None:
+    async with serving() as peer:
+        ids, listed = await request_ids(peer, *"abcde"), []
+        query = {"limit": 2, "status": "queued,pinning,pinned,failed"}
+        while page := (await peer.service.get("/pins", params=query)).json()["results"]:
+            listed += [each["requestid"] for each in page]
+            query["before"] = page[-1]["created"]
+
+        assert sorted(ids) == sorted(listed)
+
+
 async def test_replacement_gives_a_shared_successor_the_old_name(autojump_clock, serving) -> None:
     async with serving(Pin.of(NEXT, name="site"), ONE) as peer:
         await peer.pins.replace(NEXT, Pin.of(CID), timeout_s=5)
@@ -438,7 +557,7 @@ async def test_replacement_gives_a_shared_successor_the_old_name(autojump_clock,
         assert MONTHLY | {"site": (NOW_S, 0)} == peer.names()
 
 
-async def test_name_that_comes_during_a_replacement_keeps_the_old_pin(
+async def test_name_that_comes_during_a_replacement_keeps_the_old_pin_for_itself(
     autojump_clock, serving, nursery
 ) -> None:
     async with serving(ONE) as peer:
@@ -451,12 +570,13 @@ async def test_name_that_comes_during_a_replacement_keeps_the_old_pin(
         nursery.start_soon(add_name)
         await peer.pins.replace(CID, Pin.of(NEXT), timeout_s=5)
 
-        assert TWO.metadata == peer.pins.find(CID).metadata
+        assert (DAILY, None) == (peer.names(), successor_of(peer.pins.find(CID)))
+        peer.consensus.pins = PinState([TWO])
         with pytest.raises(PinConflict, match='"monthly", "daily"'):
             await peer.pins.replace(CID, Pin.of(NEXT), timeout_s=5)
 
 
-def test_mark_of_release_0_7_replaces_no_pin_with_several_names() -> None:
+def test_mark_replaces_no_pin_with_several_names() -> None:
     assert [NEXT, None] == [successor_of(marked(pin, NEXT)) for pin in (ONE, TWO)]
 
 

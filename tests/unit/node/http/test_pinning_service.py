@@ -48,7 +48,8 @@ def _comparable(answer: Any) -> Any:
     """Return ``answer`` without what differs from cluster to cluster."""
     if "results" in answer:
         return {"count": answer["count"], "results": [_comparable(r) for r in answer["results"]]}
-    return {"requestid": answer["requestid"], "pin": answer["pin"], "keys": sorted(answer)}
+    cid = answer["requestid"].partition(".")[0]  # Our ID also tells the name.
+    return {"requestid": cid, "pin": answer["pin"], "keys": sorted(answer)}
 
 
 async def test_requests_of_ipfs_pin_remote_are_answered_as_by_ipfs_cluster(tmp_path: Path) -> None:
@@ -210,7 +211,7 @@ async def test_replaced_pin_is_hidden_while_it_stays_in_the_pinset(tmp_path: Pat
         answer = await client.post(f"/pins/{CID_V0}", json={"cid": CID_V1})
         old, listed = await client.get(f"/pins/{CID_V0}"), await client.get("/pins")
 
-    assert (202, CID_V1) == (answer.status_code, answer.json()["requestid"])
+    assert (202, CID_V1) == (answer.status_code, answer.json()["pin"]["cid"])
     assert [{"cid": CID_V1, "name": "n"}] == [found["pin"] for found in listed.json()["results"]]
     assert (404, 2) == (old.status_code, len(pins.consensus.pins))
 
@@ -263,7 +264,7 @@ async def test_failed_pins_are_those_without_a_holder_but_no_sharded_or_removed_
         [failed] = (await client.get("/pins?status=failed")).json()["results"]
         sharded = (await client.get(f"/pins/{CID_V1}")).json()
 
-    assert (CID_V0, "pinned") == (failed["requestid"], sharded["status"])
+    assert (CID_V0, "pinned") == (failed["pin"]["cid"], sharded["status"])
     assert "raft-node pin repair" in failed["info"]["status_details"]
 
 

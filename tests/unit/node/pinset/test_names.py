@@ -7,7 +7,7 @@ from zlib import crc32
 import msgspec
 import pytest
 
-from node.api.pin_names import keeping_names, merged
+from node.api.pin_merging import merged
 from node.pinset import limits, terms
 from node.pinset.database import Database
 from node.pinset.date_order import first_hits
@@ -24,7 +24,7 @@ def with_names(cid: bytes, *names: tuple[str, int, int]) -> Pin:
     pin = None
     for text, date_s, expire_s in names:
         request = Pin.of(cid, name=text, timestamp=date_s * S, expire_at=expire_s * S or None)
-        pin = merged(keeping_names(request), pin, date_s * S, 0)
+        pin = merged(request, pin, date_s * S, 0)
     return pin
 
 
@@ -46,7 +46,7 @@ NEW = with_names(CIDS[1], ("db-daily", 20, 0), ("", 21, 0), ("DB-daily", 22, 0))
             PinSearch(name_prefix="db", ignores_case=True),
             [("db-daily", 10, 0), ("DB-daily", 22, 0), ("db-monthly", 40, 90)],
         ),
-        (PinSearch(), [("db-monthly", 40, 0), ("DB-daily", 22, 0)]),
+        (PinSearch(), [("db-daily", 40, 0), ("DB-daily", 22, 0)]),
     ],
 )
 async def test_each_page_shows_a_name_with_its_own_date_and_expiry(tmp_path, search, expected):

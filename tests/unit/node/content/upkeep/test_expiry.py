@@ -6,7 +6,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
-from node.api.pin_names import keeping_names, merged
+from node.api.pin_merging import merged
 from node.errors import IPFSError
 from node.rpc.errors import RemoteError
 from node.rpc.wire import ErrorType
@@ -44,7 +44,7 @@ async def test_responsible_member_removes_expired_pins(autojump_clock) -> None:
 async def test_expiry_that_release_0_7_gave_one_name_takes_no_other_name(autojump_clock) -> None:
     member = Member()
     [shared, single, *_] = nearest_to(OWN_ID)
-    pins = [merged(keeping_names(Pin.of(cid, name="a")), None, 1, 0) for cid in (shared, single)]
+    pins = [merged(Pin.of(cid, name="a"), None, 1, 0) for cid in (shared, single)]
     pins[0] = merged(Pin.of(shared, name="b"), pins[0], 1, 0)
 
     async with upkeep(member, *(p.replace(expire_at=EXPIRY) for p in pins), disable_repinning=True):

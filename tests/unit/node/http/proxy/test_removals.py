@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock
 import pytest
 import trio
 
-from node.api.pin_names import keeping_names, merged
+from node.api.pin_merging import merged
 from node.content.cluster_pins import ClusterPins
 from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
@@ -40,7 +40,7 @@ async def test_upload_holds_a_collection_back_until_it_is_pinned(
 
 
 async def test_pin_with_several_names_is_listed_by_each_and_stays(autojump_clock, rig: Rig) -> None:
-    pin = merged(keeping_names(OLD.replace(name="daily")), OLD.replace(name="monthly"), 1, 0)
+    pin = merged(OLD.replace(name="daily"), OLD.replace(name="monthly"), 1, 0)
     rig.member.consensus.pins = PinState([pin])
 
     for command in ("pin/rm?arg={0}", "pin/update?arg={0}&arg={1}"):
@@ -55,7 +55,7 @@ async def test_pin_with_several_names_is_listed_by_each_and_stays(autojump_clock
 async def test_name_is_listed_until_it_expires_by_the_time_of_the_voters(
     autojump_clock, rig: Rig, monkeypatch, voters_s, is_listed
 ) -> None:
-    daily = keeping_names(OLD.replace(name="daily", expire_at=100 * 10**9))
+    daily = OLD.replace(name="daily", expire_at=100 * 10**9)
     rig.member.consensus.pins = PinState([merged(daily, OLD.replace(name="monthly"), 1, 0)])
     monkeypatch.setattr(ClusterPins, "time_for_date", AsyncMock(return_value=voters_s * 10**9))
 

@@ -248,11 +248,15 @@ def _as_stored(pin: Pin | None) -> Pin | None:
 @pytest.mark.parametrize(
     ("fields", "query", "changes"),
     [
-        ({}, "", {}),
-        ({"name": "new"}, "", {"name": "new"}),
-        ({}, "?name=new&meta-a=b", {"name": "new", "metadata": {"k": "v", "a": "b"}}),
-        ({"expire_at": None}, "", {"expire_at": None}),
-        ({"type": "pin"}, "?replication=1", {"name": "", "metadata": None, "expire_at": None}),
+        ({"name": _STORED.name}, "", {}),
+        ({}, "?keep-options=true", {}),
+        ({}, f"?name={_STORED.name}&meta-a=b", {"metadata": {"k": "v", "a": "b"}}),
+        ({"name": _STORED.name, "expire_at": None}, "", {"expire_at": None}),
+        (
+            {"name": _STORED.name, "type": "pin"},
+            "?replication=1",
+            {"metadata": None, "expire_at": None},
+        ),
     ],
 )
 async def test_import_changes_only_the_given_options_of_an_existing_pin(
@@ -318,7 +322,7 @@ async def test_malformed_exact_line_changes_nothing(
 
 
 async def test_bare_cid_keeps_a_pin_that_this_peer_has_not_applied_yet(tmp_path: Path) -> None:
-    consensus = Consensus(unseen=PinState([_STORED]))
+    consensus = Consensus(unseen=PinState([_STORED.replace(name="", expire_at=None)]))
 
     [result] = await _results(consensus, tmp_path, [json.dumps({"cid": CID_V0})])
 
