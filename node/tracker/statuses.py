@@ -56,18 +56,28 @@ class _Asked(NamedTuple):
     pin: Pin | None
     operation: Operation | None
     since: int | None
-    """A copy of ``operation.since``, which changes when the operation advances."""
+    """The result of :func:`_since` for ``operation``."""
 
     @classmethod
     def of(cls, cid: bytes, pin: Pin | None, operation: Operation | None) -> _Asked:
-        return cls(cid, pin, operation, operation.since if operation else None)
+        return cls(cid, pin, operation, _since(operation))
 
     def is_current(self, after: Operation | None) -> bool:
         """Tell whether no operation began or ended during the request.
 
         If one did, the response may be stale.
         """
-        return (after and after.since) == self.since
+        return _since(after) == self.since
+
+
+def _since(operation: Operation | None) -> int | None:
+    """Return a time that changes when ``operation`` advances, or None if it changes nothing on Kubo."""
+    return None if operation is None or operation.is_check else operation.since
+
+
+def _may_find_copy(operation: Operation) -> bool:
+    """Tell whether a pin that Kubo lists is a copy despite ``operation``, which has not begun to make one."""
+    return operation.is_queued_pin or operation.is_check
 
 
 class _Scan:
@@ -165,7 +175,7 @@ class Statuses:
         return self._unpinned(info, held, outage) if info.status == TrackerStatus.UNPINNED else info
 
     def _depends_on_daemon(self, asked: _Asked) -> bool:
-        is_idle = asked.operation is None or asked.operation.is_queued_pin
+        is_idle = asked.operation is None or _may_find_copy(asked.operation)
         may_be_held = self._share.contains(asked.pin) if asked.pin else asked.cid != CLOCK_CID
         return is_idle and may_be_held
 
@@ -245,7 +255,7 @@ class Statuses:
 
     async def _modes(self, page: Sequence[_Asked]) -> dict[bytes, PinMode]:
         """Return the modes of Kubo's pins in ``page``. One call checks all expected recursive pins."""
-        usual = [a.cid for a in page if a.pin and a.pin.max_depth and a.operation is None]
+        usual = [a.cid for a in page if a.pin and a.pin.max_depth and a.since is None]
         are_pinned = usual and await self._ipfs.are_pinned(usual)
         modes = dict.fromkeys(usual if are_pinned else (), PinMode.RECURSIVE)
         return modes | await self._ipfs.pinned_among([a.cid for a in page if a.cid not in modes])
@@ -363,7 +373,7 @@ class Statuses:
         """Return the status of ``cid``. ``is_held`` tells whether Kubo's pin covers ``pin``."""
         since = pin.timestamp if pin is not None else None
         error, attempts = "", 0
-        if is_held and operation and operation.is_queued_pin and pin:
+        if is_held and operation and _may_find_copy(operation) and pin:
             operation = None  # Kubo holds the content already, so the worker will do nothing.
         if operation is not None:
             status, since = self._status_during(operation, pin), operation.since

@@ -25,11 +25,11 @@ from node.tracker.integrity.healer import Healer
 from node.tracker.integrity.scrub import Scrub
 from node.tracker.integrity.verifier import Verifier
 from node.tracker.interface import USUAL, PinInfo, TrackerStatus
-from node.tracker.limits import STEADY_RETRY
+from node.tracker.limits import PAGE_PINS, STEADY_RETRY
 from node.tracker.ownership.damage_marks import DamageMarks
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.ownership.pin_search import PinSearch
-from node.tracker.ownership.pinset_histories import PinsetHistories
+from node.tracker.ownership.pinset_histories import PinsetHistories, mode_of
 from node.tracker.ownership.record_tables import RecordTables
 from node.tracker.ownership.upload_holds import UploadHolds
 from node.tracker.ownership.upload_pins import UploadPins
@@ -41,6 +41,7 @@ from node.tracker.pinning.scheduler import Scheduler
 from node.tracker.share import Share
 from node.tracker.statuses import Statuses
 from node.tracker.verification import Verification
+from node.work.batches import batched
 from node.work.bursts import gather_after
 from node.work.pace import Pace
 from node.work.task import BackgroundTask, TaskFailed, run_all
@@ -379,6 +380,19 @@ class IPFSTracker:
             self._account.requests.expect_unpins(set(newest))
             for cid in removed:
                 self._account.pin_removed.send(cid)
-        self._scheduler.plan_changed(wanted)
+        self._scheduler.plan_changed(wanted, self._repeated(before, wanted))
         pinned = (op.subject.cid for op in ops if op.type == LogOpType.PIN)
         self._ipfs.gate.awaited_pins.note_pins(pinned)
+
+    def _repeated(self, before: PinState, wanted: Mapping[bytes, Pin | None]) -> set[bytes]:
+        """Return the CIDs whose version in ``before`` needed the same copy, and was not lost."""
+        repeated = set[bytes]()
+        pins = {cid: pin for cid, pin in wanted.items() if pin and self._comparisons.is_known}
+        for page in batched(pins, PAGE_PINS):
+            # One query rules out the new pins, which saves a lookup in the pinset for each.
+            copies = self.owned_pins.possible_copies(page)
+            for cid in copies - self._comparisons.lost.among(list(copies)):
+                old = before.get(cid)
+                if old and self._share.contains(old) and covers(mode_of(old), pins[cid]):
+                    repeated.add(cid)
+        return repeated

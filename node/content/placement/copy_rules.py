@@ -70,13 +70,17 @@ def is_outage(report: PinInfo) -> bool:
     return report.status is TrackerStatus.CLUSTER_ERROR and not report.has_cause(Cause.DENIED)
 
 
+def is_other_version(report: PinInfo, pin: Pin) -> bool:
+    """Tell whether ``report`` shows a copy of an earlier or a later version of ``pin``."""
+    is_pinned = report.status is TrackerStatus.PINNED
+    return is_pinned and not is_version_of(report.pin, pin.replace(allocations=()))
+
+
 def as_holder_of(pin: Pin, report: PinInfo) -> PinInfo:
     """Return the ``report`` of a holder of ``pin``, with PIN_QUEUED if it has not applied ``pin`` yet."""
     if report.status is TrackerStatus.CLUSTER_ERROR and report.has_cause(Cause.NOT_LOADED):
         return replace(report, status=TrackerStatus.PIN_QUEUED, error="")
-    is_outdated = report.status is TrackerStatus.PINNED and not is_version_of(
-        report.pin, pin.replace(allocations=())
-    )
+    is_outdated = is_other_version(report, pin)
     is_unmoved = report.status is TrackerStatus.REMOTE and not is_without_ipfs(report)
     return replace(report, status=TrackerStatus.PIN_QUEUED) if is_outdated or is_unmoved else report
 

@@ -1,12 +1,15 @@
 """Asks the members what they do about pins."""
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Final
 
 import trio
 
 from keys.peer_id import PeerID
+from node import limits
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
 from node.consensus.loading import until_loaded
@@ -16,6 +19,7 @@ from node.content.members.pin_sizes import PinSizes
 from node.content.placement.copy_rules import (
     FETCHING,
     as_holder_of,
+    is_other_version,
     is_without_ipfs,
     with_failure_shown,
 )
@@ -37,6 +41,10 @@ from node.tracker.interface import PinInfo, TrackerStatus
 from pinstate.cid import cid_text
 from pinstate.pin import Pin, PinType
 from raft_over_libp2p.raft.single_error import single_error
+
+CATCH_UP_S: Final = 1.0
+"""For a holder and this peer to reach the same version of a pin. A follower learns of a commit late."""
+_CATCH_UP_PAUSE_S: Final = 0.05
 
 
 @dataclass(eq=False, repr=False)
@@ -130,7 +138,10 @@ class ClusterStatus:
         async def ask(peer: PeerID) -> PinInfo:
             if failures and peer in failures:
                 return failure(peer, failures[peer])
-            return with_failure_shown(await call(peer, cid))
+            report = await call(peer, cid)
+            if pin and not is_local and is_other_version(report, pin):
+                report = await self._caught_up(peer, pin, report)
+            return with_failure_shown(report)
 
         for peer, answer in (await ask_all(asked, ask)).items():
             if not isinstance(answer, Exception):
@@ -144,6 +155,27 @@ class ClusterStatus:
             if pin.type == PinType.META:
                 infos[own] = self._info_of(own, cid, *await self._status_of_parts(pin))
         return GlobalPinInfo(cid, pin or Pin(), infos)
+
+    async def _caught_up(self, peer: PeerID, pin: Pin, report: PinInfo) -> PinInfo:
+        """Ask ``peer`` again until it reports ``pin``, and return its last report.
+
+        Its copy of another version does not count: that version may be direct, or the holder may be about
+        to apply an unpin. But it counts for the version that this peer has by now, if the modes are equal.
+        """
+        with trio.move_on_after(CATCH_UP_S):
+            while True:
+                # This call has a Python member apply the log first.
+                asking = self._trackers.status_pages(peer, [pin.cid], timeout_s=limits.STATUS_S)
+                async with aclosing(asking) as pages:
+                    [report] = await anext(pages)
+                if is_other_version(report, pin):
+                    latest = self.find(pin.cid)
+                    if latest and latest.mode == pin.mode and not is_other_version(report, latest):
+                        return replace(report, pin=pin)
+                elif not report.status & FETCHING:  # A Go member fetches each version, if briefly.
+                    break
+                await trio.sleep(_CATCH_UP_PAUSE_S)
+        return report
 
     async def _status_of_parts(self, root: Pin) -> tuple[TrackerStatus, str]:
         """Return the status and the error text of the sharded file ``root``.

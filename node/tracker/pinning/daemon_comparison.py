@@ -371,8 +371,9 @@ class DaemonComparisons:
             comparison.lost.add(missing)
         for cid in sorted(operations):
             operation = operations[cid]
-            if cid in ours and operation.is_pin and operation.awaits_worker:
-                self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
+            if cid in ours and operation.is_pin and (operation.awaits_worker or operation.is_held):
+                if cid not in touched:
+                    self._note_held(cid, was_held=operation.is_held, is_held=cid not in lacking)
             elif comparison.repairs and not (operation.may_kill_daemon and cid in lacking):
                 # The pinset may have changed since the comparison began.
                 self._scheduler.plan(cid, self._share.wanted(cid), keeps_error=cid in lacking)

@@ -110,7 +110,8 @@ class Operation:
     progress_time: float | None = None
     """When the first attempt began or the last new block arrived."""
     is_held: bool = False
-    """Whether the IPFS daemon has listed the content since this pin was queued."""
+    """Whether the IPFS daemon has the content, as far as the tracker knows. The daemon has listed it
+    since this pin was queued, or held it for the previous version of the pin."""
     _: KW_ONLY
     since: int = field(default_factory=time_ns)
     """When the status began, in nanoseconds since 1970."""
@@ -177,6 +178,11 @@ class Operation:
         """Whether this operation is a pin that waits for a worker, with no error from an earlier attempt."""
         return self.is_pin and not self.error and self.state not in _AT_WORKER
 
+    @property
+    def is_check(self) -> bool:
+        """Whether this pin is expected to find its content pinned. It then hides no copy."""
+        return self.is_held and not self.error
+
     # -- transitions
 
     def take_over(self, old: Operation, *, keeps_error: bool) -> None:
@@ -236,7 +242,7 @@ class Operation:
     def await_root(self) -> None:
         """Queue this pin for its root block."""
         self._enter(State.QUEUED)
-        self.supply, self.since = Supply.NO_ROOT, time_ns()
+        self.supply, self.since, self.is_held = Supply.NO_ROOT, time_ns(), False
         self.blocks = self.daemon_stops = 0
         if self.progress_time is None:
             self.progress_time = trio.current_time()
@@ -255,6 +261,7 @@ class Operation:
     def fail(self, error: str, causes: Cause = NO_CAUSE, how: Failure = Failure.REFUSED) -> None:
         """End the attempt with ``error``."""
         self._enter(State.FAILED)
+        self.is_held = False
         self._set_error(error or "the IPFS daemon gave no reason", causes, how)
         self.since = time_ns()
         if how is Failure.INCOMPLETE:
@@ -265,6 +272,7 @@ class Operation:
 
         ``deaths`` is how often this pin has crashed the daemon, in attempts and verifications together.
         """
+        self.is_held = False
         self.daemon_stops = max(self.daemon_stops + (self.is_pin and has_daemon_stopped), deaths)
         if self.may_kill_daemon:
             count = self.daemon_stops
@@ -313,7 +321,7 @@ class Operation:
         self.daemon_stops = 0
 
     def note_listing(self, *, is_held: bool) -> None:
-        """Note whether the IPFS daemon lists the content of this queued pin."""
+        """Note whether the IPFS daemon has the content of this pin."""
         self.is_held = is_held
         if is_held:
             self._drop_kept_error()

@@ -137,7 +137,8 @@ class PinBatches:
         to_pin: _Batch = {}
         rootless, to_fetch, single = list[Operation](), list[Operation](), list[Operation]()
         for operation, pin in batch.items():
-            is_absent = pin.cid in absent
+            if is_absent := pin.cid in absent:
+                operation.note_listing(is_held=False)
             may_need_room = is_tight and (is_absent or may_have_links(pin.cid))
             if may_need_room or not self._owned_pins.may_batch(pin) or (is_absent and skips_fetch):
                 (rootless if is_absent else single).append(operation)

@@ -10,7 +10,7 @@ Each attempt of a pin reads all blocks that the IPFS daemon has of it. So after 
 """
 
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -30,7 +30,7 @@ from node.ipfs.disk import DISK_IS_FULL
 from node.rpc.errors import causes_of
 from node.tracker.daemon_state import DaemonState
 from node.tracker.limits import PAGE_PINS
-from node.tracker.ownership.owned_pins import OwnedPins
+from node.tracker.ownership.owned_pins import OwnedPins, covers
 from node.tracker.ownership.pinset_histories import mode_of
 from node.tracker.pinning.block_pulls import BlockPulls
 from node.tracker.pinning.missing_roots import MissingRoots
@@ -167,17 +167,21 @@ class Scheduler:
         """
         self._plan(cid, pin, self._operations.get(cid), keeps_error=keeps_error)
 
-    def plan_changed(self, pins: Mapping[bytes, Pin | None]) -> None:
-        """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation."""
+    def plan_changed(self, pins: Mapping[bytes, Pin | None], repeated: Container[bytes]) -> None:
+        """Call :meth:`restart` and :meth:`plan` for pins that have changed. Most have no operation.
+
+        The daemon holds the content of the ``repeated`` ones, unless their operations tell otherwise.
+        """
         for page in batched(pins, PAGE_PINS):
             known = self._operations.among(page)
             copies = self._owned_pins.possible_copies([cid for cid in page if pins[cid] is None])
             for cid in page:
                 if cid in known:
+                    is_held = cid in repeated and known[cid].is_check
                     self.restart(cid)
-                    self.plan(cid, pins[cid])
+                    self._plan(cid, pins[cid], self._operations.get(cid), is_held=is_held)
                 elif pins[cid] or cid in copies:
-                    self._plan(cid, pins[cid], None)
+                    self._plan(cid, pins[cid], None, is_held=cid in repeated)
                 else:  # Most pins of a large cluster are for other members.
                     self._operations.planned.send(cid)
 
@@ -189,12 +193,15 @@ class Scheduler:
         *,
         keeps_error: bool = False,
         has_ended: bool = False,
+        is_held: bool = False,
     ) -> None:
         self._operations.planned.send(cid)
         if old is not None:
             if pin is None or (old.pin and _task(old.pin) != _task(pin)):
                 self.pulls.discard(cid)
             if old.is_taken and not has_ended:
+                if not is_held:
+                    old.note_listing(is_held=False)
                 if pin is None or _task(old.pin) != _task(pin):
                     old.interrupt()  # ``_end`` then plans again.
                 return
@@ -206,7 +213,8 @@ class Scheduler:
         if pin is None:
             self._plan_unpin(cid, old)
         else:
-            self._plan_pin(cid, pin, old if old and old.is_pin else None, keeps_error=keeps_error)
+            old = old if old and old.is_pin else None
+            self._plan_pin(cid, pin, old, keeps_error=keeps_error, is_held=is_held)
 
     def _plan_unpin(self, cid: bytes, old: Operation | None) -> None:
         self._admission.forget(cid)
@@ -219,11 +227,13 @@ class Scheduler:
             waiting = self.moved_pins if moved else self._removed_pins
             waiting.put(new, after_s=pause_s, has_room=not self._account.is_tight())
 
-    def _plan_pin(self, cid: bytes, pin: Pin, old: Operation | None, *, keeps_error: bool) -> None:
+    def _plan_pin(
+        self, cid: bytes, pin: Pin, old: Operation | None, *, keeps_error: bool, is_held: bool
+    ) -> None:
         config = self._config
         is_recent = (pin.timestamp or 0) > self._oldest_with_priority()
         is_priority = is_recent and (old.attempts if old else 0) <= config.priority_pin_max_retries
-        new = Operation(cid, is_pin=True, is_priority=is_priority)
+        new = Operation(cid, is_pin=True, is_priority=is_priority, is_held=is_held)
         if old is not None:
             new.take_over(old, keeps_error=keeps_error)
             if old.failure is Failure.INCOMPLETE:
@@ -405,7 +415,8 @@ class Scheduler:
 
     def _end(self, operation: Operation) -> None:
         if operation.must_repeat:
-            self._plan(operation.cid, self._share.wanted(operation.cid), operation, has_ended=True)
+            pin = self._share.wanted(operation.cid)
+            self._plan(operation.cid, pin, operation, has_ended=True, is_held=operation.is_check)
         elif operation.has_failed:
             self._operations.park([operation], _FAILED)
             # The pull of a large DAG may need longer than ``pin_timeout`` to reach the missing block.
@@ -422,6 +433,10 @@ class Scheduler:
 
     async def _pin(self, operation: Operation, pin: Pin) -> bool:
         """Make one attempt. Return False if the daemon lacks the root block."""
+        if operation.is_held:
+            held = await self._ipfs.held(pin.cid)
+            if not (held and covers(held.mode, pin)):
+                operation.note_listing(is_held=False)
         attempt = partial(self._fetch_and_pin, pin, partial(self._report_progress, operation))
         try:
             return await self._admission.fetch(pin, attempt)

@@ -1,6 +1,7 @@
 """The status of pins that no member holds, and of CIDs that are not in the pinset."""
 
 import pytest
+import trio
 
 from node.content.placement.copy_rules import FAILED, FETCHING
 from node.errors import IPFSError
@@ -11,7 +12,7 @@ from node.rpc.wire import ErrorType
 from node.tracker.interface import ANY_ERROR, PinInfo, TrackerStatus
 from pinstate import go_msgpack
 from pinstate.cid import raw_sha256_cid
-from pinstate.pin import NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
 from pinstate.state import PinState
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD, Member
 from tests.support.node.survey_rig import infos_of
@@ -71,7 +72,7 @@ async def test_new_holder_that_has_not_applied_the_move_is_queued() -> None:
     ("second", "status"), [(8, TrackerStatus.PIN_QUEUED), (9, TrackerStatus.PINNED)]
 )
 async def test_holder_that_reports_an_earlier_version_is_queued(
-    second: int, status: TrackerStatus
+    autojump_clock, second: int, status: TrackerStatus
 ) -> None:
     pin = _pin(OTHER.multihash).replace(timestamp=9 * NANOSECONDS_PER_S)
     member = _without_ipfs(pin)
@@ -79,6 +80,47 @@ async def test_holder_that_reports_an_earlier_version_is_queued(
     member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.PINNED, pin=known)
 
     assert status is (await member.content().status.status(CID)).peers[OTHER].status
+
+
+def _version(second: int, **fields: object) -> Pin:
+    return _pin(OTHER.multihash).replace(timestamp=second * NANOSECONDS_PER_S, **fields)
+
+
+@pytest.mark.parametrize("last", [TrackerStatus.PINNED, TrackerStatus.UNPINNED])
+async def test_status_waits_for_a_holder_to_apply_a_repeated_pin(autojump_clock, last) -> None:
+    member = _without_ipfs(_version(9))
+    member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.PINNED, pin=_version(8))
+
+    async def apply() -> None:
+        for status in (TrackerStatus.PINNING, last):
+            await trio.sleep(0.2)
+            member.client.replies[OTHER, STATUS] = _reply(status, pin=_version(9))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(apply)
+        assert last is (await member.content().status.status(CID)).peers[OTHER].status
+
+
+@pytest.mark.parametrize(
+    ("mode", "status"),
+    [(PinMode.RECURSIVE, TrackerStatus.PINNED), (PinMode.DIRECT, TrackerStatus.PIN_QUEUED)],
+)
+async def test_copy_of_a_later_version_counts_once_this_peer_has_it_with_the_same_mode(
+    autojump_clock, mode: PinMode, status: TrackerStatus
+) -> None:
+    member, later = (
+        _without_ipfs(_version(8)),
+        _version(9, mode=mode, max_depth=DEPTH_OF_MODE[mode]),
+    )
+    member.client.replies[OTHER, STATUS] = _reply(TrackerStatus.PINNED, pin=later)
+
+    async def apply() -> None:
+        await trio.sleep(0.2)
+        member.consensus.pins = PinState([later])
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(apply)
+        assert status is (await member.content().status.status(CID)).peers[OTHER].status
 
 
 @pytest.mark.parametrize("pin", [_pin(), Pin.of(CID)])
