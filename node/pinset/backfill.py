@@ -164,7 +164,9 @@ def index_steps(database: Database, check: Callable[[], None]) -> Generator[str]
 
 
 def index_all_names(database: Database, check: Callable[[], None]) -> None:
-    """Add the entries that release 0.7 left out for pins with several names. Raises ``StorageError``.
+    """Add the entries that an earlier release left out for pins with names. Raises ``StorageError``.
+
+    Release 0.7 lists each pin under one name, and 0.8 does so with a pin that has more than 16.
 
     Call this before the first write, because the writer takes a missing entry for damage. That write stores
     the new head. ``check`` is as in :func:`index_steps`.
@@ -186,7 +188,7 @@ def index_all_names(database: Database, check: Callable[[], None]) -> None:
             terms = terms_of(pin_pb2.Pin.FromString(database.checked(cid, crc, value)))
             entries = [(term, created_ms) for term in terms if term.startswith(NAME)]
             execute_rows(connection, "INSERT OR IGNORE INTO terms {}", entries)
-    database.head = structs.replace(database.head, has_all_names=True)
+    database.head = structs.replace(database.head, lists_every_name=True)
 
 
 def _find_entries(database: Database, connection: sqlite3.Connection) -> Iterator[str]:

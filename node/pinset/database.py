@@ -110,8 +110,9 @@ class Head(msgspec.Struct, frozen=True):
     position: Position
     digest: bytes = b""
     """See :mod:`node.pinset.digest`. Empty if 0.3 wrote this head."""
-    has_all_names: bool = False
-    """Whether the index lists a pin under each of its names. False if 0.7 or earlier wrote this head."""
+    lists_every_name: bool = False
+    """Whether the index lists a pin under each of its names, however many it has.
+    False if 0.8 or earlier wrote this head, also after a downgrade, because those releases drop the field."""
 
 
 class Database:

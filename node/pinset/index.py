@@ -77,14 +77,8 @@ class DatabaseIndex(PinIndex):
         extra = [(rank(hit.place), hit) for new in unwritten.new for hit in search.matches(new)]
         extra = sorted([item for item in extra if not after or item[0] > rank(after)], reverse=True)
         async for rows in self._reader.each(_pages(version.database, search, after)):
-            hits = [
-                hit
-                for term, row in rows
-                for hit in search.matches(_hit(version.database, *row))
-                if hit.pin.cid not in unwritten.cids
-                # A prefix leads to a pin once for each of its names.
-                and (not search.name_prefix or term == terms.NAME + hit.place.name_key)
-            ]
+            found = _matches(version.database, search, rows)
+            hits = [hit for hit in found if hit.pin.cid not in unwritten.cids]
             while extra and hits and extra[-1][0] < rank(hits[-1].place):
                 insort(hits, extra.pop()[1], key=lambda hit: rank(hit.place))
             if hits:
@@ -266,23 +260,38 @@ def _by_term(database: Database, start: _Entry, end: bytes) -> Iterator[list[_En
 
 
 def _rows(database: Database, candidates: Sequence[_Entry]) -> Iterator[list[tuple[bytes, _Row]]]:
-    """Yield the term and the pin of each entry, in the same order. A page may be empty."""
+    """Yield the term and the pin of each entry, in the same order. A page may be empty.
+
+    A page reads a pin once, even if it has an entry for each of the pin's names.
+    """
     # An entry without its pin gives a row of NULLs, which fails the checksum.
     query = """
-        SELECT wanted.key, cid, times.created, crc, pins.value FROM json_each(?) AS wanted
+        SELECT cid, times.created, crc, pins.value FROM json_each(?) AS wanted
         CROSS JOIN times ON times.created = wanted.value LEFT JOIN pins USING (cid)
     """
     while candidates:
-        page, size_bytes, read = [], 0, len(candidates)
-        with database.rows(query, str([created_ms for _, created_ms in candidates])) as rows:
-            for place, cid, created_ms, crc, value in rows:
-                page.append((candidates[place][0], (cid, created_ms, crc, value)))
+        times = list(dict.fromkeys(created_ms for _, created_ms in candidates))
+        found: dict[int, _Row] = {}
+        size_bytes, unread = 0, set[int]()
+        with database.rows(query, str(times)) as rows:
+            for cid, created_ms, crc, value in rows:
+                found[created_ms] = cid, created_ms, crc, value
                 size_bytes += len(database.checked(cid, crc, value))
                 if size_bytes > limits.PAGE_BYTES:
-                    read = place + 1
+                    unread = set(times[times.index(created_ms) + 1 :])
                     break
-        candidates = candidates[read:]
-        yield page
+        end = next((n for n, (_, ms) in enumerate(candidates) if ms in unread), len(candidates))
+        yield [(term, found[ms]) for term, ms in candidates[:end] if ms in found]
+        candidates = candidates[end:]
+
+
+def _matches(database: Database, search: PinSearch, page: list[tuple[bytes, _Row]]) -> list[Hit]:
+    """Return the hits in a page of :func:`_rows`, in its order. Each pin is decoded once."""
+    keys: dict[_Row, set[bytes]] = {}
+    for term, row in page:  # A prefix leads to a pin once for each of its names.
+        keys.setdefault(row, set()).add(term.removeprefix(terms.NAME))
+    hits = [hit for row in keys for hit in search.matches(_hit(database, *row), keys[row])]
+    return sorted(hits, key=lambda hit: hit.place) if search.name_prefix else hits
 
 
 def _hit(database: Database, cid: bytes, created_ms: int, crc: int, value: bytes) -> Hit:

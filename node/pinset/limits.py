@@ -17,7 +17,9 @@ PAGE_BYTES: Final = 1 * MIB
 FIRST_SEARCH_PAGE_PINS: Final = 16
 """Most searches want few hits. Later pages are larger."""
 MAX_SORTED_PINS: Final = 20_000
-"""The most pins of one name that a search sorts by date. Each page of the results reads all of them."""
+"""The most pins of one name that a search sorts by date. Its first page reads all of them."""
+KEPT_ORDERS: Final = 8
+"""The sorted names whose order is kept for their later pages. Each takes up to 4 MB."""
 COUNT_PAGE_PINS: Final = 16 * KIB
 """Entries of an index that are counted at once, in about a millisecond."""
 LOOKUP_LAYERS: Final = 6

@@ -180,7 +180,14 @@ def _sort(connection: sqlite3.Connection, hash_sum: int, progress: _Progress) ->
     ).fetchone()
     digest = digest_of(hash_sum)
     return Head(
-        UNINDEXED_FORMAT, 0, count, crc_sum, last_created_ms, Position(), digest, has_all_names=True
+        UNINDEXED_FORMAT,
+        0,
+        count,
+        crc_sum,
+        last_created_ms,
+        Position(),
+        digest,
+        lists_every_name=True,
     )
 
 

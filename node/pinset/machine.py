@@ -180,7 +180,7 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                     try:
                         database = on_error.enter_context(closing(_open_file(path)))
                         _check(database, self._log_id, stores.log, start)
-                        if not database.head.has_all_names:
+                        if not database.head.lists_every_name:
                             index_all_names(database, self._check_cancelled)
                         _check_indexes(database)
                         _check_digest(database, self._check_cancelled)

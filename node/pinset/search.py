@@ -1,10 +1,10 @@
 """What a search asks for, and the interface that answers it."""
 
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
-from node.api.pin_names import views
+from node.api.pin_names import has_record, names_of, view_of
 from node.pinset.holders import is_holder
 from pinstate.pin import Pin, PinType
 
@@ -46,19 +46,31 @@ class PinSearch:
         """Whether there is a condition on the name."""
         return self.name is not None or bool(self.name_prefix or self.name_part)
 
-    def matches(self, hit: Hit) -> list[Hit]:
+    def matches(self, hit: Hit, keys: Container[bytes] | None = None) -> list[Hit]:
         """Return what this search finds of one pin.
 
         A search by name finds the view of the latest name that fits. With a prefix it finds one view for
-        each :func:`name_key`, because each has its own place in the results.
+        each :func:`name_key`, because each has its own place in the results. It then finds only those
+        with the given ``keys``.
         """
-        if not self.is_by_name:
-            return [hit] if self._admits(hit) else []
-        seen = [Hit(view, hit.created_ms) for view in views(hit.pin, self.now_ns)]
-        found = list(filter(self._admits, seen))
-        if self.name_prefix and found[1:]:
-            return list({each.place: each for each in found}.values())
-        return found[-1:]
+
+        def key_of(text: str) -> bytes | None:
+            """Return the place of a name among the results for this pin, or None if it has none."""
+            if not self.name_prefix:
+                return b""
+            key = name_key(text)
+            return key if keys is None or key in keys else None
+
+        if not (self.is_by_name and has_record(hit.pin)):
+            return [hit] if key_of(hit.pin.name) is not None and self._admits(hit) else []
+        found: dict[bytes, Hit] = {}
+        for name in reversed(names_of(hit.pin, self.now_ns).values()):
+            key = key_of(name.text)
+            if key is not None and key not in found and self._admits_name(name.text):
+                view = Hit(view_of(hit.pin, name), hit.created_ms)
+                if self._admits(view):
+                    found[key] = view
+        return list(found.values())
 
     def admits(self, hit: Hit) -> bool:
         """Tell whether this search finds the pin of ``hit``."""

@@ -21,7 +21,7 @@ from node.http.backend import Backend
 from node.http.json_objects import other_names_json
 from node.http.rest.pins import read_pinset
 from node.http.search_options import cursor_of, limit_of, place_of, search_of
-from node.pinset.date_order import first_hits
+from node.pinset.date_order import DateOrder
 from node.pinset.search import Hit, PinSearch
 from node.work.batches import batched
 from pinstate.cid import InvalidCid, parse_cid
@@ -37,6 +37,7 @@ class SearchHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
+        self._order = DateOrder()
 
     def routes(self) -> list[Route]:
         return [Route(SEARCH_PATH, self._search, methods=["GET"])]
@@ -57,8 +58,8 @@ class SearchHandlers:
         hits = await self._of_cid(query["q"], search) if "q" in query and not after else []
         cursor = None
         if not hits:
-            self._backend.consensus.index.check_complete()
-            found = await first_hits(self._backend.consensus.index, search, after, limit + 1)
+            (index := self._backend.consensus.index).check_complete()
+            found = await self._order.first_hits(index, search, after, limit + 1)
             hits = [hit for hit, _ in found[:limit]]
             cursor = cursor_of(found[limit - 1][1], *origin) if len(found) > limit else None
         return {"hits": await self._in_json(hits, members, search.now_ns), "cursor": cursor}
