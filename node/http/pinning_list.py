@@ -5,7 +5,7 @@ decides the count and the candidates, and may be old. Each listed pin has its cu
 Each name of a pin is a result of its own, but the count of a long list takes them for one.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -13,6 +13,7 @@ from functools import partial
 from hashlib import sha256
 from typing import Final, NamedTuple, Self
 
+import trio
 from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
@@ -20,7 +21,13 @@ from node import limits
 from node.api.pin_names import has_record, views
 from node.content.placement.replaced_pins import successor_of
 from node.content.status.cluster_status import ClusterStatus
-from node.content.status.pinning_service_status import OUTCOMES, Exceptions, Outcomes, outcome_of
+from node.content.status.pinning_service_status import (
+    MAX_KEPT_S,
+    OUTCOMES,
+    Exceptions,
+    Outcomes,
+    outcome_of,
+)
 from node.content.status.survey_result import GlobalPinInfo, Survey
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import parse_object
@@ -34,6 +41,7 @@ from pinstate.pin_json import parse_time
 
 NANOSECONDS_PER_MS: Final = 1_000_000
 _MATCHES: Final = ("exact", "iexact", "partial", "ipartial")
+_KEPT_COUNTS: Final = 64
 
 
 def request_id(cid: bytes, name: str) -> str:
@@ -122,12 +130,22 @@ def _is_storable(value: object) -> bool:
     return isinstance(value, str) and value.encode(errors="replace").decode() == value
 
 
+class _NextCount(NamedTuple):
+    """The count for the next page of a list by name. Counting for each page would read all later pins."""
+
+    search: PinSearch
+    outcomes: frozenset[str]
+    pins: int
+    expires_at: float
+
+
 class PinLister:
     """Answers the requests for lists."""
 
     def __init__(self, pins: ClusterStatus, outcomes: Outcomes) -> None:
         self._pins = pins
         self._outcomes = outcomes
+        self._next_counts = deque[_NextCount](maxlen=_KEPT_COUNTS)
 
     async def newest(self, wanted: ListFilter) -> tuple[int, list[Listed]]:
         """Return the number of matching pins, and the newest of them."""
@@ -139,14 +157,30 @@ class PinLister:
             found = await self._matching(few, wanted, None, {})
             return len(found), found[: wanted.limit]
         async with self._outcomes.exceptions() as (exceptions, survey):
-            count, found = await self._count(search, wanted, exceptions), []
+            count, expires_at = self._take_count(search, wanted.outcomes)
+            count, found = count or await self._count(search, wanted, exceptions), []
             async with aclosing(self._candidates(search, wanted, exceptions)) as candidates:
                 async for hits in candidates:
                     found += await self._matching(hits, wanted, survey, exceptions.failures)
                     if len(found) > wanted.limit:
-                        return max(count, len(found)), found[: wanted.limit]
+                        count, found = max(count, len(found)), found[: wanted.limit]
+                        if search.is_by_name:
+                            before_ms = -(-found[-1].created_ns // NANOSECONDS_PER_MS)
+                            rest = replace(search, before_ms=before_ms)
+                            kept = _NextCount(rest, wanted.outcomes, count - len(found), expires_at)
+                            self._next_counts.append(kept)
+                        return count, found
         # Clients read further pages until the count equals the number of results.
         return len(found), found
+
+    def _take_count(self, search: PinSearch, outcomes: frozenset[str]) -> tuple[int, float]:
+        """Return the count that the previous page has left, or 0, and the time at which it expires."""
+        now = trio.current_time()
+        for kept in reversed(self._next_counts):
+            if (kept.search, kept.outcomes) == (search, outcomes) and now < kept.expires_at:
+                self._next_counts.remove(kept)
+                return kept.pins, kept.expires_at
+        return 0, now + MAX_KEPT_S
 
     async def _few_hits(self, cids: frozenset[bytes], search: PinSearch) -> list[Hit] | None:
         """Return all hits, newest first, if it is cheaper to ask about each than to make a survey."""

@@ -8,11 +8,14 @@ import httpx
 import pytest
 import trio
 
+from node.api.pin_names import shown_name, with_record
 from node.content.placement.replaced_pins import marked
+from node.content.status.pinning_service_status import MAX_KEPT_S
 from node.tracker.interface import TrackerStatus
 from raft_over_libp2p.errors import ForwardingUnsupported
 from raft_over_libp2p.types import ServerID
 from tests.support.node.cluster_fakes import THIRD as STRANGER
+from tests.support.node.counted_work import counted_work
 from tests.support.node.fakes import api_config, client_of, pinning_service
 from tests.support.node.survey_rig import Cluster, pin_of, surveying
 
@@ -151,3 +154,26 @@ async def test_pins_after_the_created_of_a_new_pin_are_those_that_were_added_lat
                 query = f"{EVERY}&limit=100&after={added[number]['created']}"
 
                 assert (19 - number, list(range(19, number, -1))) == await _list(client, query)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_records", [False, True])
+@pytest.mark.parametrize("query", ["name=site", "name=IT&match=ipartial"])
+async def test_only_the_first_page_of_a_name_reads_all_versions(
+    tmp_path: Path, autojump_clock, monkeypatch, query: str, has_records: bool
+) -> None:
+    async with _service(tmp_path, has_databases=True) as (cluster, client):
+        pins = [pin_of(n, name="site") for n in range(30, 430)]
+        await cluster.add(*(with_record(p, [shown_name(p)]) if has_records else p for p in pins))
+        work, counts, decodes, before = counted_work(monkeypatch), [], [], ""
+        for _ in range(4):
+            page = (await client.get(f"/pins?{query}{before}")).json()
+            before = f"&before={page['results'][-1]['created']}"
+            counts.append(page["count"])
+            decodes.append(work.pop("decodes"))
+
+        assert [400, 390, 380, 370] == counts
+        assert max(decodes[1:]) + 400 <= decodes[0]
+        await trio.sleep(MAX_KEPT_S)
+        await client.get(f"/pins?{query}{before}")
+        assert work["decodes"] >= max(decodes[1:]) + 360
