@@ -9,7 +9,8 @@ info:
     `ipfs pin remote` uses, at `http://127.0.0.1:9097` unless `api.pinsvcapi` in its settings says otherwise.
     [openapi-pinning-service.yaml](openapi-pinning-service.yaml) describes the same for tools.
 
-    - **Request IDs.** The request ID of a pin is its CID, as in IPFS Cluster.
+    - **Request IDs.** Each [name](../guide/names.md) of a pin is a request, whose ID is the CID, a dot and a hash of the name. A
+      bare CID, which is IPFS Cluster's ID, stands for the only name of its pin.
     - **Passwords** work as in the [HTTP API](http-api.md), with the users of `api.pinsvcapi`.
     - **Errors** have the [statuses](errors.md#http-statuses) of the HTTP API, but the body [Failure](#failure) of the
       standard, which has no `outcome`. With the status 504, the change may have been made.
@@ -89,7 +90,7 @@ paths:
         default: {$ref: "#/components/responses/Other"}
   /pins/{requestid}:
     parameters:
-      - {name: requestid, in: path, required: true, schema: {type: string}, description: The CID of the pin.}
+      - {name: requestid, in: path, required: true, schema: {type: string}, description: The ID of the request.}
     get:
       operationId: getPin
       tags: [Pins]
@@ -110,7 +111,7 @@ paths:
       summary: Replace a pin
       description: >-
         The new pin gets the holders of the old one. This API hides the old pin at once, but the pinset keeps it until
-        the new one is stored.
+        the new one is stored. If other names keep the old content, only the request's name goes, and at once.
       requestBody:
         required: true
         content:
@@ -122,7 +123,7 @@ paths:
         "404": {$ref: "#/components/responses/NotFound"}
         "409":
           $ref: "#/components/responses/Error"
-          description: One of the CIDs belongs to a sharded file, or the old pin has [several names](../guide/names.md).
+          description: One of the CIDs belongs to a sharded file, or the ID is a bare CID whose pin has [several names](../guide/names.md).
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Unknown"}
         default: {$ref: "#/components/responses/Other"}
@@ -130,7 +131,7 @@ paths:
       operationId: removePin
       tags: [Pins]
       summary: Remove a pin
-      description: A pin with [several names](../guide/names.md) stays, and the status is 409.
+      description: Only the request's name goes, and the pin with its last name. A bare CID whose pin has [several names](../guide/names.md) gets the status 409.
       responses:
         "202": {description: The removal is committed.}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -239,7 +240,7 @@ components:
       type: object
       required: [requestid, status, created, pin, delegates, info]
       properties:
-        requestid: {type: string, description: The CID.}
+        requestid: {type: string, description: The ID of this name of the pin.}
         status:
           enum: [queued, pinning, pinned, failed]
           description: >-

@@ -43,7 +43,7 @@ paths:
       summary: Add a pin
       description: >-
         The answer comes when the pin is committed. Its holders fetch the content afterwards. An earlier pin of the
-        CID is replaced, unless it [keeps its names](../guide/names.md).
+        CID [keeps its names](../guide/names.md), and gets the request's name as well.
       parameters: &pinParameters
         - {$ref: "#/components/parameters/cidOrPath"}
         - {$ref: "#/components/parameters/timeout"}
@@ -62,7 +62,7 @@ paths:
         - {$ref: "#/components/parameters/show-replaced"}
       responses:
         "200":
-          description: The pin as it was committed.
+          description: The pin as it was committed. Of several names, it has only that of the request, with its date and expiry.
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Pin"}
@@ -73,7 +73,8 @@ paths:
         "409":
           $ref: "#/components/responses/Error"
           description: >-
-            The CID is pinned recursively and the request is for a direct pin, or it belongs to a sharded file.
+            The CID is pinned recursively and the request is for a direct pin, or it belongs to a sharded file. Or the
+            request [needs a name](../guide/names.md#requests-without-a-name), or the names would exceed 56 KiB.
         "500":
           $ref: "#/components/responses/Error"
           description: Too few members can hold content.
@@ -367,7 +368,7 @@ paths:
         Python only. It works like `DELETE /pins`, but each line is a whole pin, as `GET /allocations` returns it. A
         pin that was written again since then stays, and its line gets the outcome `not-done`. So does a pin of a
         sharded file. A Go leader cannot check this, so a write in the same moment may then be lost.
-        If the stored pin [keeps its names](../guide/names.md), only the line's name goes, and only that name must be
+        If the stored pin has [several names](../guide/names.md), only the line's name goes, and only that name must be
         unchanged. A search by name returns such lines. A line with several names is refused.
       parameters:
         - {$ref: "#/components/parameters/timeout"}
@@ -760,13 +761,21 @@ paths:
               x-itemSchema: {$ref: "#/components/schemas/Added"}
         default: {$ref: "#/components/responses/Other"}
   /raft/keep-names/add:
+    get:
+      operationId: checkUploadRoute
+      tags: [Content]
+      summary: Ask whether uploads keep the stored names
+      description: Python only. Clients ask this before an upload, because a pipe can be sent only once. A daemon of 0.8 answers with 405.
+      responses:
+        "204": {description: "No upload drops a name, lowers a factor or shortens an expiry."}
+        default: {$ref: "#/components/responses/Other"}
     post:
       operationId: addKeepingNames
       tags: [Content]
       summary: Upload files, and keep the stored names
       description: >-
-        Python only. It works like `POST /add`, but the pin [keeps its names](../guide/names.md), now and in later
-        writes.
+        Python only. It works like `POST /add`. Daemons of Go lack the routes below `/raft/keep-names`, and those of 0.8
+        [keep the names of a pin](../guide/names.md) only there.
       parameters:
         - *add-local
         - *add-no-pin
@@ -795,6 +804,7 @@ paths:
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
         - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/show-pin"}
         - {$ref: "#/components/parameters/keep-options"}
       requestBody:
         required: true
@@ -821,8 +831,7 @@ paths:
       tags: [Pins]
       summary: Add a pin, and keep the stored names
       description: >-
-        Python only. It works like `POST /pins/{cid}`, but the pin [keeps its names](../guide/names.md).
-        A 17th name and a sharded file get the status 409.
+        Python only. It works like `POST /pins/{cid}`.
       parameters: &namedPinParameters
         - {$ref: "#/components/parameters/cidOrPath"}
         - {$ref: "#/components/parameters/timeout"}
@@ -839,6 +848,7 @@ paths:
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
         - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/keep-names"}
         - {$ref: "#/components/parameters/keep-options"}
       responses:
         "200":
@@ -873,7 +883,7 @@ paths:
       operationId: pinManyKeepingNames
       tags: [Pins]
       summary: Add many pins, and keep the stored names
-      description: Python only. It works like `POST /pins`, but each pin [keeps its names](../guide/names.md).
+      description: Python only. It works like `POST /pins`, and also takes the parameters `keep-names` and `keep-options` of the other routes below `/raft/keep-names`.
       parameters: *listParameters
       requestBody: {$ref: "#/components/requestBodies/PinLines"}
       responses:
@@ -885,7 +895,7 @@ paths:
       tags: [Content]
       summary: Adopt a copy, and keep the stored names
       description: >-
-        Python only. It works like `POST /raft/adopt/{cid}`, but the pin [keeps its names](../guide/names.md).
+        Python only. It works like `POST /raft/adopt/{cid}`.
       parameters: *namedPinParameters
       responses:
         "200":
@@ -1767,6 +1777,16 @@ components:
       in: query
       description: A CID that is pinned already also keeps the options that the request does not name.
       schema: {type: boolean, default: false}
+    keep-names:
+      name: keep-names
+      in: query
+      description: A request without a name is a second job, and [no edit](../guide/names.md#requests-without-a-name). With `false`, it may be refused.
+      schema: {type: boolean, default: true}
+    show-pin:
+      name: show-pin
+      in: query
+      description: The line of each root has the field `pin`.
+      schema: {type: boolean, default: false}
     show-replaced:
       name: show-replaced
       in: query
@@ -2034,7 +2054,7 @@ components:
       properties:
         cid: {type: string}
         name: {type: string}
-        type: {const: pin, description: "With a type, the line replaces all options of an earlier pin."}
+        type: {const: pin, description: "With a type, the line replaces all options of its name."}
         mode: {enum: [recursive, direct]}
         replication_factor_min: {type: integer}
         replication_factor_max: {type: integer}
@@ -2114,8 +2134,13 @@ components:
         bytes: {type: integer, description: "How much of the file was read, in a line of progress. For a CAR, the data of all its blocks."}
         replaced: {$ref: "#/components/schemas/Replaced"}
         other_names: {$ref: "#/components/schemas/OtherNames"}
+        kept:
+          type: array
+          items: {type: string}
+          description: With `show-replaced`, the fields in which the pin keeps more copies or time than the upload has asked for.
+        pin: {$ref: "#/components/schemas/Pin"}
     OtherNames:
-      description: The other [names](../guide/names.md) that keep the content. An answer lacks the field if there are none.
+      description: The other [names](../guide/names.md) that keep the content. An answer lacks the field if there are none. A search lists at most 16.
       type: array
       items: {type: string}
     Replaced:

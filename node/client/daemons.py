@@ -175,7 +175,7 @@ class Daemons:
         self._plain_until: dict[str, float] = {}
         """Until when each daemon that lacks ``KEEP_NAMES_PATH`` gets the plain routes."""
         self._take_uploads: set[str] = set()
-        """The daemons that have shown that they take uploads below ``KEEP_NAMES_PATH``."""
+        """The daemons that have shown that no upload weakens a pin there."""
         self._is_closed = False
 
     @property
@@ -282,7 +282,7 @@ class Daemons:
 
         if not call.plain_path or now() >= self._plain_until.get(url, -math.inf):
             try:
-                if call.plain_path and call.queue is Queue.UPLOAD:
+                if call.queue is Queue.UPLOAD and call.query.get(KEEP_NAMES) == "false":
                     await self._check_route(url, call, left_s, **turn)
                 async with ask(call) as items:
                     async for item in items:
@@ -302,7 +302,7 @@ class Daemons:
                 yield item
 
     async def _check_route(self, url: str, call: Call, left_s: float, **turn: bool) -> None:
-        """Raise ``Unsupported`` if the daemon lacks the route of an upload. A pipe can be sent only once."""
+        """Raise ``Unsupported`` before an upload that the daemon cannot protect. A pipe is sent only once."""
         if url in self._take_uploads:
             return
         left_s = min(left_s, limits.CLUSTER_CALL_S)
@@ -314,7 +314,13 @@ class Daemons:
         except ClusterError as error:
             if error.status != HTTPStatus.METHOD_NOT_ALLOWED:
                 raise
-        self._take_uploads.add(url)
+            if "expire-in" in call.query:
+                raise Unsupported(
+                    "the daemon runs release 0.8, where this expiry could end an earlier upload of the "
+                    "same name. Upgrade it, or accept that with --keep-names"
+                ) from None
+        else:
+            self._take_uploads.add(url)
 
     async def _ask[T](
         self,

@@ -59,6 +59,7 @@ REST_ROLES: Final[RouteRoles] = {
     "POST /raft/add": Role.WRITE,
     "POST /raft/keep-options/add": Role.WRITE,
     "POST /raft/keep-options/pins/{path:path}": Role.WRITE,
+    "GET /raft/keep-names/add": Role.WRITE,
     "POST /raft/keep-names/add": Role.WRITE,
     "POST /raft/keep-names/pins": Role.WRITE,
     "POST /raft/keep-names/pins/{path:path}": Role.WRITE,

@@ -1,8 +1,10 @@
 """``POST /add``: add files to IPFS and pin them."""
 
+from http import HTTPStatus
 from typing import Final
 
 from starlette.requests import Request
+from starlette.responses import Response
 from starlette.routing import Route
 
 from node.api.pin_query import CHECKED_ADD_PATH, KEEP_NAMES_PATH, KEEP_OPTIONS_PATH
@@ -18,6 +20,11 @@ from node.http.upload.uploader import Uploader, with_failure
 _STREAM_HEADERS: Final = {"X-Chunked-Output": "1", "Cache-Control": "no-cache"}
 
 
+async def _confirm_route(_: Request) -> Response:
+    """Tell a client that no upload weakens a pin here. A daemon of 0.8 answers 405, and one of Go 404."""
+    return Response(status_code=HTTPStatus.NO_CONTENT, media_type="application/json")
+
+
 class AddHandlers:
     """Handler of uploads."""
 
@@ -26,14 +33,11 @@ class AddHandlers:
         self._backend = backend
 
     def routes(self) -> list[Route]:
+        starts = KEEP_OPTIONS_PATH, KEEP_NAMES_PATH
+        paths = "/add", CHECKED_ADD_PATH, *(f"{start}/add" for start in starts)
         return [
-            Route(path, self._add, methods=["POST"])
-            for path in (
-                "/add",
-                CHECKED_ADD_PATH,
-                f"{KEEP_OPTIONS_PATH}/add",
-                f"{KEEP_NAMES_PATH}/add",
-            )
+            *(Route(path, self._add, methods=["POST"]) for path in paths),
+            Route(f"{KEEP_NAMES_PATH}/add", _confirm_route, methods=["GET"]),
         ]
 
     async def _add(self, request: Request) -> ArrayResponse | StreamResponse:

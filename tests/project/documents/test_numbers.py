@@ -8,7 +8,7 @@ import pytest
 
 from node import limits
 from node.account import reservations, sizes, space
-from node.api import content_calls, known_files, pin_names, search_query, upload, waiting
+from node.api import content_calls, known_files, search_query, upload, waiting
 from node.blocks import admission, block_stream, upload_content
 from node.cli import add, empty_content, ignore_rules, prune, undo
 from node.client import connections
@@ -24,6 +24,7 @@ from node.content.status import pinning_service_status, surveyor
 from node.content.transfer import upload_room
 from node.content.upkeep import garbage_collection
 from node.embedding import local_cluster
+from node.escaping import MAX_SHOWN_NAMES
 from node.http import errors, metrics_port, read_places
 from node.http.rest import content
 from node.ipfs import car, daemon, documents, importer, multipart, pin_gate
@@ -154,7 +155,7 @@ PAGES = {
         ],
     },
     "docs/guide/names.md": {
-        "Undo, exports and backups": [number(pin_names.MAX_NAMES)],
+        "Undo, exports and backups": [size(limits.MAX_PIN_JSON_BYTES)],
     },
     "docs/guide/guarantees.md": {
         "A peer unpins only on evidence": [seconds(limits.UPLOAD_IN_DOUBT_S)],
@@ -227,7 +228,10 @@ PAGES = {
             size(ignore_rules.MAX_FILE_BYTES, ignore_rules.MAX_RULE_BYTES),
             number(ignore_rules._MAX_WARNINGS),
         ],
-        "Searches": [size(search.NAME_KEY_BYTES), number(pinset_limits.MAX_SORTED_PINS)],
+        "Searches": [
+            size(search.NAME_KEY_BYTES),
+            number(pinset_limits.MAX_SORTED_PINS, pinset_limits.KEPT_ORDERS),
+        ],
         "Removing old versions": [
             number(
                 prune.MAX_VERSIONS,
@@ -279,7 +283,7 @@ PAGES = {
         ],
         "Pins": [number(operation._MAX_DAEMON_STOPS, _remembered_removals())],
         "Several names": [
-            number(pin_names.MAX_NAMES),
+            2 * number(MAX_SHOWN_NAMES),
             size(limits.MAX_PIN_JSON_BYTES, search.NAME_KEY_BYTES),
         ],
         "Your own pins": [release(0, daemon._FIRST_KUBO_WITH_NAMES)],

@@ -15,6 +15,8 @@ from tests.support.kubo.blocks import multipart
 from tests.support.long_cases import first_in_ci
 
 KEEP = "/raft/keep-names"
+CTL = "mode=recursive&shard-size=0&user-allocations=&replication-min=0&replication-max=0&"
+"""What ``ipfs-cluster-ctl`` sends for the options that its user has not given."""
 _MARGIN_S = 2
 """An expiry has whole seconds, and a check takes time."""
 
@@ -29,6 +31,7 @@ class Job:
 
     name: str
     route: str
+    """The start of an upload's target, up to its own options."""
     keep_last: int
     rng: Random
     needed_until: dict[File, float] = field(default_factory=dict)
@@ -45,13 +48,15 @@ class Job:
 
     async def _add(self, machine, file: File) -> None:
         lifetime_s = self.rng.choice([math.inf, math.inf, 4, 25])
-        query = f"name={self.name}&replication={self.rng.choice([1, 2])}"
+        query = f"name={self.name}" + self.rng.choice(["", "&replication=1", "&replication=2"])
         query += "" if lifetime_s == math.inf else f"&expire-in={lifetime_s}s"
         until = trio.current_time() + lifetime_s - _MARGIN_S
-        reply = await machine.request(f"POST {self.route}?{query}", multipart(data_of(file)))
-        if not reply.is_success:  # It may be done all the same.
-            until = min(until, self.needed_until.get(file, 0))
-        self.needed_until[file] = until
+        reply = await machine.request(f"POST {self.route}{query}", multipart(data_of(file)))
+        if reply.is_success:  # An upload shortens no life.
+            self.needed_until[file] = max(until, self.needed_until.get(file, 0))
+        if CTL in self.route:  # This job then pins the CID, which can shorten its own name's life.
+            await machine.request(f"POST /pins/{file.text}?{CTL}{query}")
+            self.needed_until[file] = min(until, self.needed_until.get(file, 0))
 
     async def versions(self, machine) -> list[dict] | None:
         reply = await machine.request(f"GET /raft/search?name={self.name}&consistency=linearizable")
@@ -99,10 +104,10 @@ async def disturb(cluster, rng: Random) -> None:
 async def test_each_live_name_stays_readable_while_jobs_add_prune_and_expire(cluster, seed):
     rng, files = Random(seed), [File(name) for name in "abc"]
     jobs = [
-        Job("monthly", f"{KEEP}/add", 3, Random(rng.random())),
-        Job("weekly", f"{KEEP}/add", 2, Random(rng.random())),
-        Job("hourly", f"{KEEP}/add", 1, Random(rng.random())),
-        Job("daily", "/add", 1, Random(rng.random())),  # This job knows nothing of the flag.
+        Job("monthly", "/add?", 3, Random(rng.random())),
+        Job("weekly", f"/add?{CTL}", 2, Random(rng.random())),
+        Job("hourly", f"{KEEP}/add?keep-names=false&", 1, Random(rng.random())),  # as our clients
+        Job("", "/add?", 1, Random(rng.random())),
     ]
     async with trio.open_nursery() as faults:
         faults.start_soon(disturb, cluster, rng)
@@ -132,7 +137,7 @@ async def test_each_live_name_stays_readable_while_jobs_add_prune_and_expire(clu
 @scenario(size=3)
 async def test_concurrent_writes_and_removals_through_all_members_lose_no_name(cluster, factor):
     first, file = cluster.machines[0], File("a")
-    await first.request(f"POST {KEEP}/add?name=old&replication={factor}", multipart(data_of(file)))
+    await first.request(f"POST /add?name=old&replication={factor}", multipart(data_of(file)))
     requests = [f"POST /pins/{file.text}?name={n}&replication={factor}" for n in range(9)]
     requests.append(f"DELETE {KEEP}/pins/{file.text}?name=old")
 
@@ -147,7 +152,7 @@ async def test_concurrent_writes_and_removals_through_all_members_lose_no_name(c
 @scenario(size=3)
 async def test_holders_that_another_name_needs_get_the_blocks_before_the_commit(cluster):
     first, file = cluster.machines[0], File("a")
-    await first.request(f"POST {KEEP}/pins/{file.text}?name=contract&replication=3")
+    await first.request(f"POST /pins/{file.text}?name=contract&replication=3")
 
     async with trio.open_nursery() as nursery:
         upload = "POST /add?name=scratch&replication=1", multipart(data_of(file))
@@ -163,7 +168,7 @@ def test_member_whose_clock_is_ahead_drops_no_name(size):
     @scenario(size=size)
     async def play(cluster):
         wrong, file = cluster.machines[0], File("a")
-        await wrong.request(f"POST {KEEP}/add?name=kept&expire-in=1h", multipart(data_of(file)))
+        await wrong.request(f"POST /add?name=kept&expire-in=1h", multipart(data_of(file)))
         wrong.set_clock(86_400)
 
         await wrong.request(f"POST /pins/{file.text}?name=new")
@@ -182,7 +187,7 @@ def test_member_whose_clock_is_ahead_drops_no_name(size):
 @scenario(size=3)
 async def test_member_whose_clock_has_just_jumped_ahead_finds_each_live_name(cluster, api, line):
     wrong, file = cluster.machines[0], File("a")
-    await wrong.request(f"POST {KEEP}/add?name=kept&expire-in=1h", multipart(data_of(file)))
+    await wrong.request(f"POST /add?name=kept&expire-in=1h", multipart(data_of(file)))
     await trio.sleep(5)
     wrong.set_clock(86_400)
 

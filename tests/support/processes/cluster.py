@@ -96,7 +96,7 @@ class Cluster:
         def is_empty() -> bool:
             with self.members[0].http() as http:
                 for cid in self.members[0].pins():
-                    http.delete(f"/pins/{cid}")
+                    http.delete(f"/pins/{cid}?force=true")  # It may have several names.
             return not any(member.get("/pins?local=true") for member in self.members)
 
         self.wait_until(is_empty, "nothing is pinned")

@@ -125,19 +125,18 @@ def test_verification_heals_the_other_member(members: list[Daemon]) -> None:
     assert text == damaged.kubo.read(cid)
 
 
-@pytest.mark.parametrize("cluster", ["0b93c5c"], indirect=True)
-def test_names_that_a_member_stored_under_0_7_are_found_after_its_upgrade(
+@pytest.mark.parametrize("cluster", ["6f1cf11"], indirect=True)
+def test_names_that_a_member_stored_under_0_8_are_found_after_its_upgrade(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     old, new = cluster.members
     cluster.remove_all_pins()
     (file := tmp_path / "file").write_text("shared")
-    cid = run(new, "add", "-Q", "--keep-names", "--name", "monthly", file).strip()
+    cid = run(new, "add", "-Q", "--name", "monthly", file).strip()
     with node.ClusterClient(new.url) as client:
-        client.add(file, name="weekly", keep_names=True)
+        for number in range(20):
+            client.pin(cid, name=f"user-{number}")
     run(old, "--host", new.url, "add", "--name", "daily", file)
-    for command in ("add", "--keep-names", str(file)), ("pin", "rm", "--name", "daily", cid):
-        assert "earlier release" in new.command("--host", old.url, *command).stderr
     assert cid not in run(old, "pin", "ls", "--name", "monthly")
 
     released = old.program
@@ -148,13 +147,39 @@ def test_names_that_a_member_stored_under_0_7_are_found_after_its_upgrade(
         cluster.wait_until_ready()
 
         assert cid in run(old, "pin", "ls", "--name", "monthly")
-        assert '"weekly", "daily"' in run(old, "pin", "rm", "--name", "monthly", cid)
+        assert '"user-0", "user-1"' in run(old, "pin", "rm", "--name", "monthly", cid)
         assert "shared" == run(old, "cat", cid)
         run(old, "pin", "rm", "--force", cid)
     finally:
         old.stop()
         old.program = released
         old.start()
+
+
+@pytest.mark.parametrize("cluster", ["6f1cf11"], indirect=True)
+def test_new_clients_lose_no_name_through_a_daemon_of_0_8(cluster: Cluster, tmp_path: Path) -> None:
+    old, new = cluster.members
+    cluster.remove_all_pins()
+    (file := tmp_path / "file").write_text("shared")
+    (other := tmp_path / "other").write_text("other")
+    model = run(new, "add", "-Q", other).strip()
+    jobs = {
+        "add": lambda: run(new, "--host", old.url, "add", "--name", "job", file),
+        "pin add": lambda: run(new, "--host", old.url, "pin", "add", "--name", "job", cid),
+        "update": lambda: run(new, "--host", old.url, "pin", "update", "--name", "job", model, cid),
+        "Python add": lambda: client.add(file, name="job"),
+        "Python pin": lambda: client.pin(cid, name="job"),
+        "pin_many": lambda: list(client.pin_many([cid], name="job")),
+    }
+    with node.ClusterClient(old.url) as client:
+        for way, job in jobs.items():
+            cid = run(new, "add", "-Q", file).strip()
+            job()
+            assert 'the content stays as "file"' in run(new, "pin", "rm", "--name", "job", cid), way
+
+    refused = new.command("--host", old.url, "add", "--expire-in", "1h", str(file))
+    assert (1, True) == (refused.returncode, "release 0.8" in refused.stderr)
+    assert "never" in run(new, "pin", "ls", cid)
 
 
 @pytest.mark.parametrize("cluster", [_RELEASE_0_4], indirect=True)
@@ -174,4 +199,4 @@ def test_options_are_kept_or_the_old_member_refuses(cluster: Cluster, tmp_path: 
         assert 0 == kept.returncode
         assert "warning" not in kept.stderr
 
-    assert 'name: "contract" -> "file"' in new.command("add", str(file)).stderr
+    assert 'is also named "contract"' in new.command("add", str(file)).stderr

@@ -8,6 +8,8 @@ from secrets import token_hex
 
 import pytest
 
+from node.api.pin_names import has_record, names_of, without_record
+from pinstate.pin_json import pin_from_json
 from tests.support.processes.cluster import PATIENCE_S, Cluster, connect, open_cluster
 from tests.support.processes.daemons import Daemon
 
@@ -191,14 +193,64 @@ def test_ctl_reaches_the_api_of_a_python_peer_over_libp2p(cluster: Cluster) -> N
     assert (0, ours.ctl("peers", "ls").stdout) == (over_libp2p.returncode, over_libp2p.stdout)
 
 
+_EDITS = {
+    "the same options": ("--name a -r 2 --metadata k=v", {}),
+    "fewer copies": ("--name a -r 1 --metadata k=v", {}),
+    "more copies": ("--name a -r 3 --metadata k=v", {}),
+    "a range of copies": ("--name a --rmin 1 --rmax 3 --metadata k=v", {}),
+    "all members": ("--name a -r -1 --metadata k=v", {}),
+    "the default factors": ("--name a --metadata k=v", {}),
+    "an expiry": ("--name a -r 2 --metadata k=v --expire-in 1h", {}),
+    "a later expiry": ("--name a -r 2 --metadata k=v --expire-in 3h", {}),
+    "other metadata": ("--name a -r 2 --metadata x=y", {}),
+    "direct": ("--name a -r 2 --metadata k=v --mode direct", {}),
+    # docs/internals/divergences.md lists these differences.
+    "no metadata": ("--name a -r 2", {"metadata": {"k": "v"}}),
+    "another name": ("--name b -r 2 --metadata k=v", {"names": ["a", "b"]}),
+    "no name": ("-r 2 --metadata k=v", {"name": "a", "names": ["a", ""]}),
+}
+
+
+def test_edits_by_ctl_give_the_same_pin_through_go_and_through_us(cluster: Cluster) -> None:
+    ours, _, go = cluster.members
+
+    def edited(asked: Daemon, title: str, flags: str) -> dict[str, object]:
+        cid = ours.kubo.add(f"{title} at {asked.name}")
+        first = "--name a -r 2 --metadata k=v --expire-in 2h"
+        assert 0 == asked.ctl("pin", "add", "--ns", *first.split(), cid).returncode
+        cluster.wait_until(lambda: cid in asked.pins(), "the asked member has the pin")
+        code = asked.ctl("pin", "add", "--ns", *flags.split(), cid).returncode
+        [fields] = ours.get(f"/allocations/{cid}?consistency=linearizable")
+        pin = pin_from_json(fields)
+        hours = pin.expire_at and round((pin.expire_at - pin.timestamp) / 3.6e12)
+        return {
+            key: fields[key]
+            for key in fields.keys() - {"cid", "allocations", "timestamp", "expire_at"}
+        } | {
+            "metadata": dict(without_record(pin).metadata or {}),
+            "names": list(names_of(pin)),
+            "has_record": has_record(pin),
+            "hours": hours,
+            "is_done": code == 0,
+        }
+
+    for title, (flags, differences) in _EDITS.items():
+        expected = edited(go, title, flags) | differences | {"has_record": "names" in differences}
+        assert expected == edited(ours, title, flags), title
+    cluster.remove_all_pins()
+
+
 def test_members_replace_a_holder_that_does_not_respond(cluster: Cluster) -> None:
-    """Go and Python peers are responsible for a part of the pins each."""
+    """Go and Python peers are responsible for a part of the pins each. No pin loses a name or gets an expiry."""
     ours, lost, go = cluster.members
     cids = [ours.kubo.add(f"moves {number}") for number in range(_PINS)]
     options = {"replication": "1", "user-allocations": lost.peer_id}
     with ours.http() as http:
+        old = ours.kubo.add("expires, and is the older version of all")
+        http.post(f"/pins/{old}", params=options | {"name": "old", "expire-in": "1h"})
         for cid in cids:
-            http.post(f"/pins/{cid}", params=options).raise_for_status()
+            http.post(f"/pins/{cid}", params=options | {"name": "contract"}).raise_for_status()
+            http.post(f"/pins/{cid}", params={"pin-update": old}).raise_for_status()
     cluster.wait_until_settled()
     lost.stop()
 
@@ -214,3 +266,5 @@ def test_members_replace_a_holder_that_does_not_respond(cluster: Cluster) -> Non
     cluster.wait_until_ready()
 
     assert all(f"{lost.peer_id}: ping." in alert for alert in alerts), alerts
+    pins = [pin_from_json(ours.get(f"/allocations/{cid}")[0]) for cid in cids]
+    assert [(["contract", "old"], None)] * _PINS == [(list(names_of(p)), p.expire_at) for p in pins]

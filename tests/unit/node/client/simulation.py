@@ -60,7 +60,7 @@ class World:
         # The faults are for the upload itself. ``test_routes.py`` covers the question for its route.
         if (request.method, request.url.path) == ("GET", UPLOAD_PATH):
             async with aclosing(self._chunks(b"{}", "", {})) as chunks:
-                yield httpx.Response(405), chunks
+                yield httpx.Response(204), chunks
             return
         fault, timeouts = self.fault_of(request.url.host), request.extensions["timeout"]
         self.attempts.append((request.url.host, fault))

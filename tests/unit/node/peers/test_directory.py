@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from keys.peer_id import PeerID
@@ -179,3 +180,11 @@ async def test_regular_question_of_a_member_is_answered_without_the_list_of_memb
     assert await members(B, encode_object({"brief": True})) == 0
     assert await members(B, EMPTY_STRUCT) == 3
     assert await members(ID, encode_object({"brief": True})) == 3
+
+
+@pytest.mark.parametrize(("version", "may_be_go"), [("", True), ("1.1.6", True), ("0.8.0", False)])
+def test_member_may_be_a_go_peer_until_it_has_told_a_version_of_ours(version, may_be_go) -> None:
+    directory = _directory({})
+    directory.latest = lambda peer: PeerDescription(id=str(peer), version=version)
+
+    assert may_be_go == directory.may_have_go_member()

@@ -1,7 +1,7 @@
 """When an upload succeeds, and how its blocks reach the holders."""
 
 from collections.abc import Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from unittest.mock import AsyncMock
 
@@ -9,12 +9,14 @@ import pytest
 import trio
 
 from keys.peer_id import PeerID
+from node.api.pin_names import names_of, without_record
 from node.blocks import block_stream, upload_content
 from node.blocks.upload_content import MissingBlocks
 from node.content.members.member_trackers import MemberTrackers
 from node.content.placement.allocation import CannotAllocate
 from node.content.transfer import confirmation
 from node.content.transfer.delivery import TooFewCopies
+from node.content.transfer.uploads import MAX_MOVES
 from node.errors import IPFSError
 from node.rpc.errors import CallNotSent
 from node.rpc.methods import (
@@ -756,3 +758,33 @@ async def test_cancelled_upload_is_in_doubt_only_from_its_commit_on(
 
     assert upload.cancelled_caught
     assert released == ([] if is_committed else [ROOT])
+
+
+@pytest.mark.parametrize(("overwrites", "is_stored"), [(2, True), (MAX_MOVES, False)])
+async def test_upload_writes_its_name_again_if_an_equal_upload_has_overwritten_it(
+    cluster: Cluster, autojump_clock, overwrites: int, is_stored: bool
+) -> None:
+    left = iter(range(overwrites))
+
+    def overwrite() -> None:
+        if next(left, None) is not None:  # A Go leader takes this write, whatever is stored.
+            ours = without_record(cluster.consensus.pins.get(ROOT))
+            cluster.consensus.pins = PinState([ours.replace(name="other")])
+
+    after_commit(cluster, overwrite)
+
+    with nullcontext() if is_stored else pytest.raises(OutcomeUnknown, match="lost its name"):
+        await store(cluster)
+
+    assert ["other", *[""] * is_stored] == list(names_of(cluster.consensus.pins.get(ROOT)))
+
+
+async def test_upload_takes_no_copy_and_no_time_from_its_own_name(cluster, autojump_clock) -> None:
+    cluster.consensus.pins = PinState([pin_of(-1)])
+    options = pin_of(1).replace(expire_at=2**32 * 10**9)
+
+    [(pin, _)] = await cluster.content(upload_pins=cluster).uploads.store(
+        [ROOT], options, timeout_s=10
+    )
+
+    assert (True, None) == (pin.is_everywhere, pin.expire_at)

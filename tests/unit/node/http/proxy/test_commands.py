@@ -72,7 +72,11 @@ async def test_direct_pin(rig: Rig, query: str) -> None:
         (f"pin/add?arg={C}&type=indirect", 400, "recursive or direct"),
         (f"pin/add?arg={C}&r=true&recursive=false", 400, "more than once"),
         (f"pin/add?arg={C}&timeout=soon", 400, "error parsing timeout"),
-        (f"pin/add?arg={A}&name=holiday%20photos&recursive=false", 500, "already pinned in recursive mode"),
+        (
+            f"pin/add?arg={A}&name=holiday%20photos&recursive=false",
+            500,
+            "already pinned in recursive mode",
+        ),
         (f"pin/rm?arg={C}", 500, "not pinned or pinned indirectly"),
         (f"pin/rm?arg={A}&recursive=false", 500, f"{A} is pinned recursively"),
         (f"pin/update?arg={A}", 400, "to-path"),
