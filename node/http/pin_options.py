@@ -266,22 +266,26 @@ def _factors_after(pin: Pin, given: PinFields) -> PinFields:
 
 def changed_options(old: Pin, new: Pin) -> dict[str, tuple[object, object]]:
     """Return the old and the new value of each option that differs, as JSON has them."""
-    before, after = _options_of(old), _options_of(new)
+    is_shared = has_record(old) or has_record(new)
+    before, after = (_options_of(pin, is_shared=is_shared) for pin in (old, new))
     return {name: (value, after[name]) for name, value in before.items() if value != after[name]}
 
 
-def _options_of(pin: Pin) -> dict[str, object]:
+def _options_of(pin: Pin, *, is_shared: bool) -> dict[str, object]:
     """Return the options of ``pin`` for comparison. The expiry is cut to seconds; empty values are None.
 
-    ``names`` has the expiry of each name, if the pin has several.
+    If the pin ``is_shared``, ``names`` has the expiry of each name, in place of ``name`` and ``expire_at``.
     """
     fields = pin_to_json(without_record(pin))
-    fields["names"] = has_record(pin) and {
-        text: time_text(name.expire_s * NANOSECONDS_PER_S) if name.expire_s else None
-        for text, name in names_of(pin).items()
-    }
     fields["expire_at"] = f"{str(fields['expire_at'])[:19]}Z" if pin.expire_at else None
-    return {name: fields[name] or None for name in (*STORED_OPTIONS, "names")}
+    options = {name: fields[name] or None for name in STORED_OPTIONS}
+    if is_shared:
+        del options["name"], options["expire_at"]
+        options["names"] = {
+            text: time_text(name.expire_s * NANOSECONDS_PER_S) if name.expire_s else None
+            for text, name in names_of(pin).items()
+        }
+    return options
 
 
 def check_expiry(pin: Pin, now_ns: int) -> None:

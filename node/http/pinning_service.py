@@ -189,7 +189,9 @@ class _Handlers:
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
-        now_ns = await self._pins.time_for_date()
+        # Only a list by name waits for a comparison of the clocks. Any other may show an expired name.
+        is_by_name = "name" in request.query_params
+        now_ns = await self._pins.time_for_date() if is_by_name else self._pins.reached_ns
         wanted = ListFilter.of_query(request.query_params, now_ns)
         await self._sync_unless_pinned(wanted.cids)
         count, newest = await self._lister.newest(wanted)

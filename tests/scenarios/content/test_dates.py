@@ -31,7 +31,7 @@ async def test_versions_keep_their_order_through_a_new_factor_and_an_import(clus
     backup = [await exported(first, file) for file in reversed(files)]
 
     for line in backup:
-        await send(second, {"cid": line["cid"]}, "replication=2")
+        await send(second, {"cid": line["cid"]}, "keep-options=true&replication=2")
     await first.request(f"DELETE /pins/{files[0].text}")
     for line in backup:
         await send(second, line)

@@ -40,19 +40,18 @@ async def test_only_the_given_options_change(cluster, route):
 
 @both_routes
 @scenario()
-async def test_the_routes_of_go_replace_all_options_and_tell_that_on_request(cluster, route):
+async def test_only_a_pin_by_cid_lowers_a_factor_and_each_route_tells_on_request(cluster, route):
     first, second = cluster.machines
     file = File("a")
     new = await send(first, "/add", file, "name=contract&replication=2&show-replaced=true")
 
-    shown = await send(second, route, file, "replication=1&show-replaced=true")
-    plain = await send(second, route, file, "name=other")
+    shown = await send(second, route, file, "name=contract&replication=1&show-replaced=true")
+    plain = await send(second, route, file, "name=other&replication=1")
 
-    assert {
-        "name": {"old": "contract", "new": None},
-        "replication_factor_min": {"old": 2, "new": 1},
-        "replication_factor_max": {"old": 2, "new": 1},
-    } == shown.objects[-1]["replaced"]
+    factors, answer = ["replication_factor_max", "replication_factor_min"], shown.objects[-1]
+    lowered = {name: {"old": 2, "new": 1} for name in factors}
+    expected = ({}, factors) if route == "/add" else (lowered, None)
+    assert expected == (answer["replaced"], answer.get("kept"))
     assert b"replaced" not in new.body + plain.body
     assert "other" == (await stored(first, file)).name
 
@@ -106,11 +105,11 @@ async def test_report_tells_a_new_pin_from_an_unchanged_one(cluster):
 
 
 @scenario()
-async def test_pin_update_reports_what_it_replaces(cluster):
+async def test_pin_update_reports_the_names_that_it_keeps(cluster):
     first, old, new = cluster.machines[0], File("old"), File("new")
     await send(first, "/add", old, "name=draft")
     await send(first, "/add", new, "name=contract")
 
     reply = await send(first, "/pins/{}", new, f"pin-update={old.text}&show-replaced=true")
 
-    assert {"old": "contract", "new": "draft"} == reply.objects[-1]["replaced"]["name"]
+    assert ("draft", ["contract"]) == (reply.objects[-1]["name"], reply.objects[-1]["other_names"])

@@ -61,9 +61,9 @@ async def test_listed_and_kept_expiries_are_checked_with_that_time(cluster, offs
     expiry = (await stored(wrong, file)).expire_at
 
     for number, route in enumerate(ROUTES[2:]):
-        await send(wrong, route, file, f"name={number}")
+        await send(wrong, route, file, f"meta-n={number}")
         pin = await stored(wrong, file)
-        assert (str(number), expiry) == (pin.name, pin.expire_at)
+        assert ({"n": str(number)}, expiry) == (pin.metadata, pin.expire_at)
 
 
 @wrong_clocks

@@ -30,7 +30,7 @@ class AdoptingUsers(HealingUsers):
             self._journal.check(
                 reply.is_unknown or reply.is_success == write.is_committed,
                 "responses are true",
-                f"{write.name} got {reply}",
+                f"{write.label} got {reply}",
             )
             if reply.is_success:
                 self._journal.events["adoption succeeds"] += 1

@@ -80,7 +80,7 @@ class CalmPhase(Users):
             self._rng.choice(self._cluster.profile.calm_factors), len(self._cluster.machines)
         )
         factors = {"replication-min": factor, "replication-max": factor}
-        return factors | {"name": write.name, "user-allocations": self._favourite.peer}
+        return factors | write.options | {"user-allocations": self._favourite.peer}
 
     async def _settle(self) -> None:
         await await_check(self._cluster, partial(check_placed, self._cluster), every_s=5)

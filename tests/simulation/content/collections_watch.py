@@ -14,7 +14,7 @@ from pinstate.cid import cid_text
 from tests.simulation.content.copies import is_allocated
 from tests.simulation.content.damage import blocks_of
 from tests.simulation.content.journal import BLOCKS
-from tests.simulation.content.pinset import describe
+from tests.simulation.content.pinset import describe, label_of
 from tests.simulation.content.seams import UNATTENDED_SINCE
 from tests.support.kubo.model import KuboPin
 
@@ -75,7 +75,7 @@ class CollectionsWatch:
         for cid, name in cluster.copies.promised.items():
             *_, pin = versions = cluster.pinset.versions(cid, since)
             is_harmed = any(block in BLOCKS[cid] for _, block in cluster.damage.harmed_at)
-            if all(v and v.name == name for v in versions) and not is_harmed:
+            if all(v and label_of(v) == name for v in versions) and not is_harmed:
                 self._journal.check(
                     lost.isdisjoint(blocks_of(pin)),
                     "an upload has its copies",

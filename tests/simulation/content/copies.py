@@ -15,7 +15,7 @@ from pinstate.pin import Pin
 from tests.simulation.content.damage import Damage, blocks_of, has_blocks
 from tests.simulation.content.durable_copies import MOVED
 from tests.simulation.content.journal import Journal
-from tests.simulation.content.pinset import Pinset, Write, describe
+from tests.simulation.content.pinset import Pinset, Write, describe, label_of
 from tests.simulation.content.seams import CURRENT, UNATTENDED_SINCE
 from tests.support.kubo.blocks import is_intact
 from tests.support.kubo.model import KuboPin
@@ -187,7 +187,7 @@ class Copies:
             )
         deed = f"{machine} unpinned {describe(pin)}, and left copies on {self.holders(pin)}"
         if None in versions:  # The member may not know yet that a user pinned it again.
-            is_promised = self.promised.get(pin.cid) == pin.name
+            is_promised = self.promised.get(pin.cid) == label_of(pin)
             self._journal.check(
                 self.holders(pin) or not is_promised, "an upload has its copies", deed
             )

@@ -224,7 +224,7 @@ FAULTS = (
     # A successful upload is safe.
     _fault(
         "an upload does not wait for its holders",
-        "content.transfer.uploads:Uploads._pin",
+        "content.transfer.uploads:Uploads._commit",
         "if is_safe_here else",
         "if True else",
         "an upload has its copies",

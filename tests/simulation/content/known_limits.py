@@ -12,6 +12,7 @@ from node.limits import UPLOAD_IN_DOUBT_S
 from pinstate.cid import cid_text
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from tests.simulation.content.copies import EVIDENCE_S, is_allocated
+from tests.simulation.content.pinset import label_of
 from tests.support.node.fake_floodsub import wall_clock
 
 if TYPE_CHECKING:
@@ -94,7 +95,7 @@ class KnownLimits:
                 is_kept_for_holders = not (
                     is_allocated(machine, pin) or cid in self._cluster.copies.promised
                 )
-                if self.unanswered_uploads.get(pin.name) is machine:
+                if self.unanswered_uploads.get(label_of(pin)) is machine:
                     self._unnoticed[copy] = now + UPLOAD_IN_DOUBT_S
                 elif is_kept_for_holders:
                     self._unnoticed[copy] = now

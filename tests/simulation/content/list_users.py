@@ -7,6 +7,7 @@ import trio
 from pinstate.pin import Pin
 from pinstate.pin_json import pin_to_json
 from tests.simulation.content.adopting_users import AdoptingUsers
+from tests.simulation.content.pinset import label_of
 
 
 class ListUsers(AdoptingUsers):
@@ -28,10 +29,10 @@ class ListUsers(AdoptingUsers):
 
     async def _send_list(self, earlier: Pin, fields: dict[str, object]) -> None:
         write = self._pinset.expect(earlier.cid)
-        body = json.dumps(fields | {"name": write.name})
+        body = json.dumps(fields | write.fields("metadata"))
         self._journal.note("user", "imports", body)
         machine = self._cluster.any_python()
         await self._send(write, machine, "POST /pins?keep-dates=true", body.encode())
         for pin in filter(None, self._pinset.versions(earlier.cid, write.began_at)):
-            if (pin.name, pin.timestamp) == (write.name, earlier.timestamp):
+            if (label_of(pin), pin.timestamp) == (write.label, earlier.timestamp):
                 self._journal.events["keeps a date"] += 1

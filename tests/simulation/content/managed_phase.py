@@ -60,7 +60,7 @@ class ManagedPhase(CalmPhase):
 
     def _options(self, write: Write) -> dict[str, object]:
         factor, peers = len(self._holders) or -1, ",".join(str(m.peer) for m in self._holders)
-        options = {"name": write.name, "replication-min": factor, "replication-max": factor}
+        options = write.options | {"replication-min": factor, "replication-max": factor}
         return options | ({"user-allocations": peers} if peers else {})
 
     async def _upload_to(self, cid: bytes, taker: Machine, *holders: Machine) -> Reply:
@@ -73,9 +73,9 @@ class ManagedPhase(CalmPhase):
 
     async def _pin_everywhere(self, cid: bytes) -> None:
         write = self._pinset.expect(cid)
-        line = f"POST /pins/{cid_text(cid)}?name={write.name}&replication=-1"
+        line = f"POST /pins/{cid_text(cid)}?{write.query}&replication=-1"
         reply = await self._send(write, self._cluster.any_python(), line)
-        self._journal.check(reply.is_success, "progress", f"{write.name} got {reply}")
+        self._journal.check(reply.is_success, "progress", f"{write.label} got {reply}")
 
     async def _remove_all(self, cids: Iterable[bytes]) -> None:
         if pinned := [cid for cid in cids if cid in self._pinset.state]:

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from urllib.parse import urlencode
 
 import trio
 
@@ -27,13 +28,34 @@ class Write:
     """A user's request to change the pin of ``cid``."""
 
     cid: bytes
-    name: str = ""
-    """The name of the new pin, which no other request uses. Empty for a removal."""
+    label: str = ""
+    """In the metadata of the new pin. No other request has it. Empty for a removal."""
     replaces: bytes = b""
     began_at: float = 0.0
     ended_at: float = math.inf
     """Stays infinite if the outcome is unknown."""
     is_committed: bool = False
+
+    @property
+    def options(self) -> dict[str, str]:
+        """All writes have one name, so that each can lower a factor, shorten an expiry or remove the pin.
+
+        ``tests/scenarios/content/test_shared_names.py`` simulates jobs with different names.
+        """
+        return {"name": "job", "meta-write": self.label}
+
+    @property
+    def query(self) -> str:
+        return urlencode(self.options)
+
+    def fields(self, metadata_key: str) -> dict[str, object]:
+        """Return the same for a body in JSON."""
+        return {"name": "job", metadata_key: {"write": self.label}}
+
+
+def label_of(pin: Pin) -> str:
+    """Return the label of the last ``Write`` of ``pin``. A scripted pin has only a name."""
+    return (pin.metadata or {}).get("write", pin.name)
 
 
 def describe(pin: Pin) -> str:
@@ -41,7 +63,7 @@ def describe(pin: Pin) -> str:
     factors = f"{pin.replication_factor_min}..{pin.replication_factor_max}"
     expiry = f" expires in {(pin.expire_at - wall_clock()) / 1e9:.1f} s" if pin.expire_at else ""
     mode = "" if pin.max_depth else " direct"
-    return f"{pin.cid_text} {pin.name} {factors} [{holders}]{mode}{expiry} {dict(pin.metadata or {}) or ''}"
+    return f"{pin.cid_text} {label_of(pin)} {factors} [{holders}]{mode}{expiry} {dict(pin.metadata or {}) or ''}"
 
 
 class Pinset:
@@ -62,8 +84,8 @@ class Pinset:
         """The earlier pins of each CID, with the times at which they ended."""
 
     def expect(self, cid: bytes, *, is_removal: bool = False, replaces: bytes = b"") -> Write:
-        name = "" if is_removal else f"w{len(self._writes)}"
-        self._writes.append(Write(cid, name, replaces, trio.current_time()))
+        label = "" if is_removal else f"w{len(self._writes)}"
+        self._writes.append(Write(cid, label, replaces, trio.current_time()))
         return self._writes[-1]
 
     def was_requested(self, cid: bytes) -> bool:
@@ -74,7 +96,7 @@ class Pinset:
 
     def wanted(self, since: float) -> set[bytes]:
         """Return the CIDs that had a pin, or a running request for one, after the time ``since``."""
-        requested = {w.cid for w in self._writes if w.name and w.ended_at > since}
+        requested = {w.cid for w in self._writes if w.label and w.ended_at > since}
         return requested | {cid for cid in self._past if any(self.versions(cid, since))}
 
     def versions(self, cid: bytes, since: float) -> list[Pin | None]:
@@ -119,10 +141,10 @@ class Pinset:
             self._journal.note("log", "removes", describe(old))
             self._check_removal(old)
 
-    def _is_requested(self, cid: bytes, name: str) -> bool:
+    def _is_requested(self, cid: bytes, label: str) -> bool:
         """Tell whether a request that has not ended explains a change."""
-        writes = [w for w in self._writes if (w.cid, w.name, w.ended_at) == (cid, name, math.inf)]
-        if name:  # Removals cannot be told apart, but each pin is committed once.
+        writes = [w for w in self._writes if (w.cid, w.label, w.ended_at) == (cid, label, math.inf)]
+        if label:  # Removals cannot be told apart, but each pin is committed once.
             writes = [write for write in writes if not write.is_committed]
         for write in writes:
             write.is_committed = True
@@ -131,9 +153,9 @@ class Pinset:
     def _check_pin(self, old: Pin | None, new: Pin) -> None:
         if old and old.max_depth and not new.max_depth:
             self._journal.fail("make before break", f"{describe(new)} follows a recursive pin")
-        if old and not new.is_everywhere and old.name != new.name:
+        if old and not new.is_everywhere and label_of(old) != label_of(new):
             self.on_pinned_again(old, new)
-        if not self._is_requested(new.cid, new.name):
+        if not self._is_requested(new.cid, label_of(new)):
             self._journal.check(
                 old and _options(old) == _options(new),
                 "no write is undone",
@@ -146,7 +168,7 @@ class Pinset:
     def _check_removal(self, old: Pin) -> None:
         if self._is_requested(old.cid, ""):
             return
-        written_at = next(write.began_at for write in self._writes if write.name == old.name)
+        written_at = next(write.began_at for write in self._writes if write.label == label_of(old))
         successors = self._replacements(old, written_at)
         if old.expire_at and (
             old.expire_at <= wall_clock() or self._known_limits.explains_expiry(old)
@@ -172,12 +194,16 @@ def _has(pin: Pin | None, peer: bytes) -> bool:
 
 
 def _begins_move(old: Pin | None, new: Pin) -> bool:
-    return not old or old.name != new.name or not all(_has(old, p) for p in new.allocations or ())
+    return (
+        not old
+        or label_of(old) != label_of(new)
+        or not all(_has(old, p) for p in new.allocations or ())
+    )
 
 
 def _options(pin: Pin) -> tuple[object, ...]:
     return (
-        pin.name,
+        label_of(pin),
         pin.replication_factor_min,
         pin.replication_factor_max,
         pin.expire_at,

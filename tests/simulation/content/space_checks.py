@@ -12,7 +12,7 @@ from pinstate.pin import Pin
 from tests.simulation.content.copies import has_copy, is_allocated
 from tests.simulation.content.damage import blocks_of
 from tests.simulation.content.journal import BLOCKS
-from tests.simulation.content.pinset import describe
+from tests.simulation.content.pinset import describe, label_of
 from tests.simulation.core.violation import violated
 
 if TYPE_CHECKING:
@@ -145,7 +145,9 @@ def check_returns(
     for a while. It may take a pin back once more, if the pin has had no holder in its group.
     """
     for pin in cluster.pinset.state.list():
-        versions = [v for v in cluster.pinset.versions(pin.cid, since) if v and v.name == pin.name]
+        versions = [
+            v for v in cluster.pinset.versions(pin.cid, since) if v and label_of(v) == label_of(pin)
+        ]
         for machine in cluster.machines:
             # A move puts the holders that are to stay first.
             stays = [

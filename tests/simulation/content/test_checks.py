@@ -79,13 +79,13 @@ async def _store(file: File, *holders: Machine) -> None:
     for holder in holders:
         holder.kubo.add_blocks(file.blocks)
     write = holders[0].cluster.pinset.expect(file.cid)
-    await pin(holders[0], file.cid, *holders, options=f"name={write.name}")
+    await pin(holders[0], file.cid, *holders, options=write.query)
     await trio.sleep(2)
 
 
 async def _replace(asked: Machine, old: File, new: File) -> None:
     write = asked.cluster.pinset.expect(new.cid, replaces=old.cid)
-    body = json.dumps({"cid": new.text, "name": write.name}).encode()
+    body = json.dumps({"cid": new.text} | write.fields("meta")).encode()
     assert (await asked.request(f"POST /pins/{old.text}", body, api="pinning")).is_success
 
 

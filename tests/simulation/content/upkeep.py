@@ -8,7 +8,7 @@ from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.machine import Machine
-from tests.simulation.content.pinset import describe
+from tests.simulation.content.pinset import describe, label_of
 
 _ROUNDS = 4
 _PAUSE_S = 5
@@ -44,7 +44,8 @@ async def _run_rounds(cluster: Cluster, path: str, leaving: Machine | None) -> b
             cluster.journal.note("operator", "has drained" if leaving else "has repaired")
             for pin in cluster.pinset.state.list():
                 if all(
-                    v and v.name == pin.name for v in cluster.pinset.versions(pin.cid, began_at)
+                    v and label_of(v) == label_of(pin)
+                    for v in cluster.pinset.versions(pin.cid, began_at)
                 ):
                     holders = [
                         m
@@ -68,9 +69,7 @@ async def clear_leftovers(cluster: Cluster, machine: Machine) -> None:
         cid, body = parse_cid(text), json.dumps({"cids": [text]}).encode()
         if cluster.rng.random() < 0.5:
             cluster.journal.note("operator", "adopts a leftover", text)
-            await machine.request(
-                f"POST /raft/leftovers?name={cluster.pinset.expect(cid).name}", body
-            )
+            await machine.request(f"POST /raft/leftovers?{cluster.pinset.expect(cid).query}", body)
         else:
             cluster.journal.note("operator", "removes a leftover", text)
             cluster.pinset.orphans.discard(cid)

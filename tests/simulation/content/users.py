@@ -99,7 +99,7 @@ class Users:
             str(machine.peer) for machine in self._rng.sample(self._cluster.machines, factor)
         ]
         body = json.dumps({"cid": cid_text(write.cid), "type": "pin", "allocations": holders})
-        line = f"POST /pins?name={write.name}&replication={factor}"
+        line = f"POST /pins?{write.query}&replication={factor}"
         self._journal.note("user", "imports", body)
         await self._send(write, self._cluster.any_python(), line, body.encode())
 
@@ -133,7 +133,7 @@ class Users:
 
     async def replace(self) -> None:
         write = self._pinset.expect(self._provided_cid(), replaces=self._pinned_cid())
-        body = json.dumps({"cid": cid_text(write.cid), "name": write.name}).encode()
+        body = json.dumps({"cid": cid_text(write.cid)} | write.fields("meta")).encode()
         line = f"POST /pins/{cid_text(write.replaces)}"
         self._journal.note("user", "asks for a replacement", body.decode())
         await self._send(write, self._cluster.any_python(), line, body, api="pinning")
@@ -187,20 +187,20 @@ class Users:
         options = self._options(write) | form | ({"local": "true"} if is_local else {})
         self._journal.note("user", "uploads", cid_text(cid))
         unanswered = self._cluster.known_limits.unanswered_uploads
-        unanswered[write.name] = machine
+        unanswered[write.label] = machine
         reply = await self._send(write, machine, f"POST /add?{urlencode(options)}", multipart(data))
         if not reply.is_unknown:
-            del unanswered[write.name]
+            del unanswered[write.label]
         is_refused = reply.status == 400 or not (reply.is_success or reply.is_unknown)
         self._journal.check(
             not (is_refused and write.is_committed),
             "responses are true",
-            f"{write.name} got {reply}",
+            f"{write.label} got {reply}",
         )
         # Many clients read no trailers, and take the root CID for a success.
         if reply.status == 200 and any(line.get("cid") == cid_text(cid) for line in reply.objects):
             self._journal.events["upload succeeds"] += 1
-            self._cluster.copies.promised[cid] = write.name
+            self._cluster.copies.promised[cid] = write.label
             # A pin that is older than the upload may have lost blocks, so it needs a verification.
             holders = [
                 m
@@ -214,13 +214,13 @@ class Users:
             self._journal.check(
                 write.is_committed and (machine in holders if is_local else len(holders) >= needed),
                 "an upload has its copies",
-                f"{write.name} of {cid_text(cid)} succeeded with copies on {holders}",
+                f"{write.label} of {cid_text(cid)} succeeded with copies on {holders}",
             )
             durable = self._cluster.damage.durable.among(holders, Pin.of(cid), write.began_at)
             self._journal.check(
                 machine in durable if is_local else len(durable) >= needed,
                 UPLOADED,
-                f"{write.name} of {cid_text(cid)} succeeded with durable copies on {durable}",
+                f"{write.label} of {cid_text(cid)} succeeded with durable copies on {durable}",
             )
         return reply
 
@@ -272,7 +272,7 @@ class Users:
 
     def _options(self, write: Write) -> dict[str, object]:
         minimum, maximum = self._rng.choice(self._cluster.profile.factors)
-        options = {"name": write.name, "replication-min": minimum, "replication-max": maximum}
+        options = write.options | {"replication-min": minimum, "replication-max": maximum}
         if minimum > 0 and self._rng.random() < 0.3:
             options["user-allocations"] = self._rng.choice(self._cluster.machines).peer
         return options
@@ -290,7 +290,7 @@ class Users:
             self._journal.check(
                 reply.is_success == write.is_committed,
                 "responses are true",
-                f"{write.name} got {reply}",
+                f"{write.label} got {reply}",
             )
         return reply
 

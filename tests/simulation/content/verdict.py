@@ -8,7 +8,7 @@ import trio
 from pinstate.pin import Pin
 from tests.simulation.content.copies import EVIDENCE_S, has_copy
 from tests.simulation.content.machine import Machine
-from tests.simulation.content.pinset import describe
+from tests.simulation.content.pinset import describe, label_of
 from tests.simulation.core.violation import violated
 
 CHECK = "the verdict is no better than the disks"
@@ -29,7 +29,7 @@ async def check_verdict_during_faults(asked: Machine) -> None:
         return
     since = began_at - (view["age_s"] or 0) - EVIDENCE_S
     for pin in cluster.pinset.state.list():
-        if all(v and v.name == pin.name for v in cluster.pinset.versions(pin.cid, since)):
+        if all(v and label_of(v) == label_of(pin) for v in cluster.pinset.versions(pin.cid, since)):
             holders = cluster.copies.holders_since(pin.cid, since)
             copies = [m for m in holders if not cluster.damage.is_known(m, pin, since)]
             if text := _false_promise(view, pin, copies):

@@ -17,6 +17,7 @@ from pinstate.pin_fields import time_text
 from tests.support.paths import VECTORS
 
 EXAMPLES = VECTORS / "fixtures/ipfs-cluster/service/rest-examples.json"
+_ROUTE_CHECK = "GET /raft/keep-names/add"
 
 
 class Request(NamedTuple):
@@ -52,13 +53,14 @@ class FakeDaemon:
         """Return a recorded answer."""
         return json.loads(json.loads(EXAMPLES.read_bytes())[name]["body"].splitlines()[0])
 
+    def take_uploads_as_python(self, answer: Answer) -> None:
+        self.answers |= {_ROUTE_CHECK: Answer(status=204), "POST /raft/keep-names/add": answer}
+
     def answer(self, request: Request) -> Answer:
         if request.name == f"GET /pins/{cid_text(CLOCK_CID)}":
             return ndjson({"peer_map": dict(enumerate(map(_clock_status, self.clock_offsets_s)))})
-        is_try = (
-            request.name == "GET /raft/keep-names/add" or request.query.get("keep-names") == "false"
-        )
-        if not is_try or request.name in self.answers:
+        is_try = request.query.get("keep-names") == "false" and request.name not in self.answers
+        if not is_try and request.name != _ROUTE_CHECK:
             self.requests.append(request)
         found = self.answers.get(request.name, Answer(b'{"code":404,"message":"not found"}', 404))
         return found if isinstance(found, Answer) else found(request)

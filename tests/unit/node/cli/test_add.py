@@ -233,7 +233,7 @@ def test_add_without_a_pin_has_nothing_to_wait_for(
 def test_keep_options_warns_if_the_upload_makes_a_new_pin(
     run: Run, daemon: FakeDaemon, folder: Path, report: dict
 ) -> None:
-    daemon.answers["POST /raft/keep-options/add"] = ndjson([ADDED[0], ADDED[1] | report])
+    daemon.take_uploads_as_python(ndjson([ADDED[0], ADDED[1] | report]))
 
     ran = run("--host", daemon.url, "add", "--keep-options", str(folder / "empty"))
 
@@ -263,6 +263,7 @@ def test_add_names_the_pin_after_its_files(
     name: str | None,
 ) -> None:
     monkeypatch.chdir(folder)
+    daemon.take_uploads_as_python(ndjson(ADDED))
 
     run("--host", daemon.url, "add", *words)
 
@@ -349,7 +350,8 @@ def before_each_request(monkeypatch: pytest.MonkeyPatch, change: Callable[[], ob
     send = httpx.HTTPTransport.handle_request
 
     def change_first(*arguments: Any, **named: Any) -> httpx.Response:
-        change()
+        if arguments[1].method == "POST":
+            change()
         return send(*arguments, **named)
 
     monkeypatch.setattr(httpx.HTTPTransport, "handle_request", change_first)
@@ -503,7 +505,7 @@ def test_add_does_not_search_for_a_name_that_it_did_not_give_to_a_pin(
     run: Run, daemon: FakeDaemon, folder: Path, monkeypatch: pytest.MonkeyPatch, words: str
 ) -> None:
     monkeypatch.chdir(folder)
-    daemon.answers["POST /raft/keep-options/add"] = ndjson(ADDED)
+    daemon.take_uploads_as_python(ndjson(ADDED))
 
     assert 0 == run("--host", daemon.url, "add", *words.split()).code
     assert SEARCH not in [request.name for request in daemon.requests]

@@ -162,8 +162,8 @@ def test_ctrl_c_after_the_changed_files_of_a_folder_pins_nothing(
     monkeypatch.setattr("node.api.upload._TICK_NS", 0)
     add = ("--host", daemon.url, "add", "-r", "--name", "a", "--skip-unchanged", str(site))
     daemon.answers["POST /add"] = ndjson([{"name": n, "cid": CID_V0} for n in ("site/a", "site")])
-    daemon.answers["POST /raft/keep-names/add"] = ndjson([{"name": "0", "cid": CID_V0}])
     assert 0 == run(*add).code
+    daemon.take_uploads_as_python(ndjson([{"name": "0", "cid": CID_V0}]))
     monkeypatch.setattr("node.api.changed_files.folder_blocks", _ctrl_c)
 
     ran = run(*add)

@@ -109,12 +109,12 @@ def test_dry_run_shows_the_changes_and_makes_none(
     monkeypatch.setattr(limits, "MAX_CLIENT_LIST_PINS", batch_pins)
     pin(f"{A} old\n{B} same", "import")
     before = stored(consensus)
-    text = f"{A} site\n{B} same\n{B}\n{C} \x1b[2Jnew\n{C}\n/ipfs/{A}/b\n"
+    text = f"{A} site\n{B} same\n{B} same\n{C} \x1b[2Jnew\n{C} \x1b[2Jnew\n/ipfs/{A}/b\n"
 
     added, removed = pin(text, "import", "--dry-run"), pin(text, "rm", "--dry-run")
 
     assert [
-        f"changed     {A}  name: 'old' -> 'site'",
+        f"changed     {A}  names: {{'old': None}} -> {{'old': None, 'site': None}}",
         f"new         {C}  \\x1b[2Jnew",
         f"unresolved  /ipfs/{A}/b",
         "dry run: 1 new, 1 changed, 3 unchanged, 1 unresolved. Nothing was changed.",

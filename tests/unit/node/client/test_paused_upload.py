@@ -47,4 +47,4 @@ def test_stream_that_the_daemon_drops_unanswered_is_not_done() -> None:
         ClusterClient(f"http://127.0.0.1:{server.getsockname()[1]}") as client,
         pytest.raises(NotDone, match=r"nothing is pinned.*120 s"),
     ):
-        client.add(content())
+        client.add(content(), keep_names=True)  # With the flag, no question precedes the upload.

@@ -122,7 +122,7 @@ async def check_listings(http, pinning, cids):
     found = (await http.get("/raft/search?limit=1000")).raise_for_status().json()
     assert {hit["pin"]["cid"] for hit in found["hits"]} == cids
     listed = await pinning.get("/pins?status=queued,pinning,pinned,failed&limit=1000")
-    assert {each["requestid"] for each in listed.raise_for_status().json()["results"]} == cids
+    assert {each["pin"]["cid"] for each in listed.raise_for_status().json()["results"]} == cids
     for cid in cids:
         for client, path in ((http, "allocations"), (http, "pins"), (pinning, "pins")):
             (await client.get(f"/{path}/{cid}")).raise_for_status().json()

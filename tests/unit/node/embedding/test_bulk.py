@@ -22,6 +22,7 @@ from node import (
     Unfinished,
     limits,
 )
+from node.api.pin_names import names_of
 from node.http.rest.pin_import import PinImport
 from pinstate.pin import Pin, PinMode, PinType
 from tests.support.node.embedded_peers import ANY_PORT, cid, local
@@ -84,7 +85,7 @@ def test_pins_have_their_own_options_and_the_common_ones(cluster: BlockingCluste
     ]
 
 
-def test_repeated_cid_ends_with_its_last_name_and_keeps_other_options(
+def test_repeated_cid_gets_its_names_in_order_and_keeps_other_options(
     cluster: BlockingCluster,
 ) -> None:
     cluster.pin(cid(1), metadata={"kept": "yes"})
@@ -92,8 +93,8 @@ def test_repeated_cid_ends_with_its_last_name_and_keeps_other_options(
 
     assert [True] * 7 == [outcome.is_done for outcome in cluster.pin_many(items)]
 
-    pin = cluster.get(cid(1))
-    assert ("4", {"kept": "yes"}) == (pin.name, dict(pin.metadata))
+    pin = cluster.unpin(cid(1), force=True)
+    assert (["", *"01234"], "yes") == (list(names_of(pin)), pin.metadata["kept"])
 
 
 def test_unpin_many_tells_which_cids_were_not_pinned(cluster: BlockingCluster) -> None:
