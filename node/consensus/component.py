@@ -38,6 +38,7 @@ from node.consensus.bare_member import BareMember
 from node.consensus.event_log import log_events
 from node.consensus.first_pinset import fingerprint_to_tell, store_first_snapshot
 from node.consensus.forwarding import Forwarder
+from node.consensus.go_turns import GoTurns
 from node.consensus.history import History, history_of
 from node.consensus.interface import pinset_of
 from node.consensus.loading import NOT_LOADED
@@ -454,6 +455,13 @@ class Consensus:
     def set_relay_report(self, report: Callable[[], RelayReport]) -> None:
         """Tell the check of a removal which circuits this peer uses and carries."""
         self._relay_report = report
+
+    def set_go_turns(self, turns: GoTurns) -> None:
+        """Let this peer's pins and unpins wait for ``turns`` while a Go peer leads.
+
+        :meta private:
+        """
+        self._sender.go_turns = turns
 
     def _relays(self) -> RelayReport:
         return self._relay_report()

@@ -3,13 +3,10 @@
 :class:`PinWriter` reads the stored pin, lets its caller decide, and chooses whether the write gets a
 condition. :class:`PinSender` chooses the way to the leader, by what the leader of the term supports:
 
-==================  ==================================  ===================================
 Write               First choice                        Otherwise
-==================  ==================================  ===================================
 no condition        ``Raft.propose``                    the RPC ``LogPin`` or ``LogUnpin``
 one condition       ``Raft.propose_if``                 as several conditions
 several conditions  the RPC ``LogIfUnchanged``          ``conditional.compare_and_send``
-==================  ==================================  ===================================
 
 Invariants
 ----------
@@ -29,12 +26,15 @@ Invariants
 7. A follower's copy of a pin can differ from the leader's even after a sync, as after a Go peer's snapshot.
    The leader then refuses each conditional write of that pin, so the write fails after a few attempts.
    Without its condition, the write could drop a name that only the leader's copy has.
+8. Under a Go leader, the writes of a full peer wait for their turn (``go_turns``). A condition is compared
+   after that wait, so the wait lets no write overwrite a change of a stored pin.
 """
 
 import math
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
+from itertools import count
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -45,12 +45,14 @@ from node.api.pin_names import has_record
 from node.consensus import conditional
 from node.consensus.conditional import MAX_REQUEST_BYTES, MAX_REQUEST_CHANGES, PinLog, Write
 from node.consensus.forwarding import Forwarder, RemoteCall, call_to_commit, leader_lacks
+from node.consensus.go_turns import GoTurns
 from node.consensus.interface import ServedConsensus, pinset_of
 from node.consensus.write_groups import WriteGroups
 from node.consensus_config import ConsensusConfig
 from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
+from pinstate.state import PinState
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
     NoLeader,
@@ -59,6 +61,7 @@ from raft_over_libp2p.errors import (
     ProposalRefused,
 )
 from raft_over_libp2p.raft.leader_support import READ_INDEX
+from raft_over_libp2p.raft.raft import Raft
 
 _MAX_GO_CHANGES: Final = MAX_CONCURRENT_CALLS_OUT // 2
 """The maximum number of changes sent to a Go leader at once.
@@ -74,7 +77,10 @@ def may_go_lead(consensus: ServedConsensus) -> bool:
 
     A follower asks each leader for a read index to get in sync, and only a Go leader has none.
     """
-    raft = consensus.raft
+    return _may_go_lead(consensus.raft)
+
+
+def _may_go_lead(raft: Raft[bytes, PinState]) -> bool:
     return not raft.is_leader and (not raft.is_in_sync or leader_lacks(raft, READ_INDEX))
 
 
@@ -99,22 +105,23 @@ class PinWriter:
     ) -> tuple[Pin | None, NewPinT]:
         """Commit a user's pin or unpin. Return the stored pin and the new one.
 
-        The write has a condition under a Python leader, because an unseen write may have added a name.
+        The write has a condition, because an unseen write may have added a name. Under a Go leader,
+        the write of a new CID has none.
         Pass ``may_overwrite`` if ``decide`` refuses no ordinary pin that has one name.
         """
         consensus, raft = self._consensus, self._consensus.raft
         if not raft.is_disk_full:
-            if not leader_lacks(raft, READ_INDEX):
+            # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So under
+            # Go, a CID that is nowhere in this peer's log is written without either.
+            if (is_go := leader_lacks(raft, READ_INDEX)) and raft.may_apply_soon(cid):
+                await self.sync(deadline)
+            if not is_go or cid in pinset_of(consensus):
                 if may_overwrite and not has_record(stored := pinset_of(consensus).get(cid)):
                     if await self.write_if_unchanged(stored, new := decide(stored), deadline):
                         return stored, new
                     # ``change`` does not sync for a CID that this peer has just seen removed.
                     await self.sync(deadline)
                 return await self.change(cid, decide, deadline)
-            # A comparison needs a sync, which takes several of a Go leader's ``commit_timeout``. So a
-            # CID that is nowhere in this peer's log is written without either.
-            if cid in pinset_of(consensus) or raft.may_apply_soon(cid):
-                await self.sync(deadline)
         new = decide(stored := pinset_of(consensus).get(cid))
         await self.write(stored, new, deadline)
         return stored, new
@@ -197,6 +204,18 @@ class PinSender:
         self._forwarder = forwarder
         self._config = config
         self._groups = WriteGroups(nursery, self._send_by_rpc)
+        self.go_turns: GoTurns | None = None
+        """None in a bare ``Consensus``, whose writes never wait for a turn."""
+
+    def _turn(self, op: LogOp, deadline: float) -> AbstractAsyncContextManager[None]:
+        turns = self._needed_turns()
+        return turns.turn(op.subject.allocations, deadline) if turns else nullcontext()
+
+    def _needed_turns(self) -> GoTurns | None:
+        raft = self._raft
+        # A peer with a full disk cannot get in sync, so it would wait under a Python leader, too.
+        is_go = leader_lacks(raft, READ_INDEX) if raft.is_disk_full else _may_go_lead(raft)
+        return self.go_turns if is_go and raft.leader() else None
 
     async def send(self, op: LogOp, timeout_s: float | None, forwarded_by: PeerID | None) -> None:
         """Commit ``op`` without a condition."""
@@ -209,12 +228,13 @@ class PinSender:
             with suppress(ForwardingUnsupported):
                 left_s = min(deadline - trio.current_time(), config.network_timeout_s)
                 return await self._oplog.propose(op, timeout_s=left_s)
-        return await self._forwarder.run_at_leader(
-            lambda left_s: self._oplog.commit_op(op, timeout_s=left_s),
-            call_to_commit(op),
-            timeout_s=deadline - trio.current_time(),
-            forwarded_by=forwarded_by,
-        )
+        async with self._turn(op, deadline):
+            return await self._forwarder.run_at_leader(
+                lambda left_s: self._oplog.commit_op(op, timeout_s=left_s),
+                call_to_commit(op),
+                timeout_s=deadline - trio.current_time(),
+                forwarded_by=forwarded_by,
+            )
 
     async def send_if_unchanged(self, writes: list[Write], timeout_s: float | None) -> list[bool]:
         """Commit each of ``writes`` whose condition holds, and return which were committed."""
@@ -236,20 +256,37 @@ class PinSender:
 
     async def _send_by_rpc(self, writes: Sequence[Write], deadline: float) -> list[bool]:
         raft = self._raft
-        done: list[bool] = []
-        is_old = leader_lacks(raft, conditional.LOG_CHANGES)
-        for part in conditional.split(writes, _MAX_GO_CHANGES if is_old else MAX_REQUEST_CHANGES):
+        if self.go_turns and raft.leader() is None:  # The need for turns depends on the leader.
+            left_s = min(deadline - trio.current_time(), self._config.leader_timeout_s)
+            await raft.wait_for_leader(timeout_s=left_s)
+        done: dict[int, bool] = {}
+        for places in self._requests_of(writes):
+            part = [writes[place] for place in places]
             try:
-                done += await self._request(part, deadline)
+                async with self._turn(part[0].op, deadline):
+                    done.update(zip(places, await self._request(part, deadline), strict=True))
             except (NoLeader, ProposalRefused) as error:
-                if any(done):
+                if any(done.values()):
                     raise conditional.partly_done(error) from error
                 raise
         if done and not raft.is_leader and not raft.is_disk_full:
             left_s = min(_OWN_STATE_S, deadline - trio.current_time())
             with suppress(NoLeader, ProposalRefused):  # The outcome is known all the same.
                 await raft.wait_for_sync(timeout_s=left_s)
-        return done
+        return [done[place] for place in range(len(writes))]
+
+    def _requests_of(self, writes: Sequence[Write]) -> Iterator[list[int]]:
+        """Divide the places of ``writes`` into requests. A request in a turn has one list of holders."""
+        is_old = leader_lacks(self._raft, conditional.LOG_CHANGES)
+        places = count()
+        for part in conditional.split(writes, _MAX_GO_CHANGES if is_old else MAX_REQUEST_CHANGES):
+            has_turns = self._needed_turns() is not None
+            groups: dict[object, list[int]] = {}
+            for write in part:
+                groups.setdefault(has_turns and write.op.subject.allocations, []).append(
+                    next(places)
+                )
+            yield from groups.values()
 
     async def _request(self, writes: Sequence[Write], deadline: float) -> list[bool]:
         if len(writes[0].entry) > MAX_REQUEST_BYTES and not self._raft.is_leader:

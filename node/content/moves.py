@@ -7,16 +7,13 @@ A Go holder unpins as soon as it is no longer allocated. So these invariants hol
 2. The allocations name the staying holders first. Those beyond ``replication_factor_max`` are leaving.
    So a move is stored in the pinset, and any member can finish it.
 3. Each commit depends on the pin being unchanged, and keeps its time and options.
-4. Under a Go leader, entries with different allocations rarely follow each other closely. A Go member decodes
-   such entries into one list, so its tracker may take the allocations of a later entry for a pin's own.
-   A Python leader's entries reset that list (``pin_msgpack.encode_every_field``).
+4. Under a Go leader, each change of the allocations costs a pause (``node.consensus.go_turns``). So moves
+   to the same holders are committed together, and each such group has a time limit of its own.
 """
 
-import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product, takewhile
-from typing import Final
 
 import trio
 
@@ -39,9 +36,6 @@ from node.content.placement.planner import Candidates
 from node.pinset.holders import is_holder
 from node.space.room import Room
 from pinstate.pin import Pin
-
-_BETWEEN_GROUPS_S: Final = 0.1
-"""For a Go member to apply the entries so far. A follower learns of a commit after about 50 ms."""
 
 
 def current_candidates(
@@ -82,9 +76,6 @@ class Moves:
         self._new_pins = Room()
         """The pins that this peer has allocated to each member since that told its free space."""
         self._free_space: Mapping[bytes, Metric] = {}
-        self._commit_lock = trio.Lock()
-        self._committed_at = -math.inf
-        """When the last commit that held ``_commit_lock`` ended, on trio's clock."""
 
     def allocate(
         self,
@@ -142,16 +133,7 @@ class Moves:
             groups.setdefault(new and new.allocations, []).append(place)
         done: dict[int, bool] = {}
         for places in groups.values():
-            # Several tasks call this method at once. The lock makes them pause between each other's
-            # commits too, so that a Go member does not mix up the holders (invariant 4).
-            async with self._commit_lock:
-                await trio.sleep_until(self._committed_at + _BETWEEN_GROUPS_S)
-                try:
-                    done.update(
-                        zip(places, await self._log([changes[n] for n in places]), strict=True)
-                    )
-                finally:
-                    self._committed_at = trio.current_time()
+            done.update(zip(places, await self._log([changes[n] for n in places]), strict=True))
         return [done[place] for place in range(len(changes))]
 
     async def _log(self, changes: Sequence[tuple[Pin, Pin | None]]) -> list[bool]:

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import pairwise
 from unittest.mock import AsyncMock
 
 import pytest
@@ -10,6 +11,7 @@ from msgpack import packb
 
 from node.consensus import Consensus
 from node.consensus.forwarding import Forwarder, RemoteCall, leader_lacks
+from node.consensus.go_turns import PAUSE_S, GoTurns
 from node.consensus.pin_writes import PinWriter, may_go_lead
 from node.consensus.services import consensus_methods
 from node.consensus_config import ConsensusConfig
@@ -92,6 +94,60 @@ async def test_moves_are_committed_together_under_another_python_release(
             first = await anext(changes)
 
         assert (1 if are_apart else 2) == len(first.ops)
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_full_peer", "are_apart"),
+    [("go", True, True), ("go", False, False), ("current", True, False)],
+)
+async def test_writes_of_a_full_peer_for_other_holders_stay_apart_under_a_go_leader(
+    autojump_clock, kind, is_full_peer, are_apart
+) -> None:
+    """Without a pause, a Go member can give a pin the next entry's holders, and unpin its only copy."""
+
+    def held(text: str) -> Pin:
+        return pin(text).replace(allocations=(PEERS["ab".index(text[0])].multihash,))
+
+    async def note_commits() -> None:
+        async for change in changes:
+            commits.extend((trio.current_time(), op.subject.allocations) for op in change.ops)
+
+    async with led_by(kind) as world, trio.open_nursery() as watching:
+        follower, commits = world.followers[0], []
+        if is_full_peer:
+            follower.set_go_turns(GoTurns())
+        monitor = MetricStore(dict.fromkeys(PEERS, 1))
+        moves = Member(consensus=follower, monitor=monitor).content().moves
+        (changes := world.leader.changes()).take()
+        watching.start_soon(note_commits)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(follower.log_pin, held("a"))
+            nursery.start_soon(follower.log_unpin, held("b"))
+            nursery.start_soon(moves.commit, [(None, held("a move"))])
+            nursery.start_soon(moves.commit, [(None, held("b move"))])
+            listed = [(None, held("a list")), (held("b old"), None), (None, held("b list"))]
+            assert [True, False, True] == await follower.log_if_unchanged(listed)
+        watching.cancel_scope.cancel()
+
+    gaps_s = [b[0] - a[0] for a, b in pairwise(commits) if a[1] != b[1]]
+    assert (6, are_apart) == (len(commits), min(gaps_s) >= PAUSE_S)
+
+
+async def test_writes_of_one_pin_that_wait_for_their_turn_lose_no_change(autojump_clock) -> None:
+    async with led_by("go") as world:
+        follower = world.followers[0]
+        await follower.log_pin(A)
+        await follower.wait_for_sync()
+        follower.set_go_turns(turns := GoTurns())
+        writer = PinWriter(follower)
+
+        async with trio.open_nursery() as nursery, turns.turn("other holders", soon()):
+            for _ in range(3):
+                nursery.start_soon(writer.commit, A.cid, add_letter, soon())
+            await trio.sleep(2)
+
+        assert "xxx" == world.leader.state().get(A.cid).name
 
 
 async def test_failed_call_does_not_count_as_a_missing_method(autojump_clock) -> None:

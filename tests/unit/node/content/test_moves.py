@@ -143,25 +143,6 @@ async def test_pin_that_becomes_recursive_at_once_is_another_version(autojump_cl
     assert not is_version_of(direct, recursive)
 
 
-@pytest.mark.parametrize(("leader_is_go", "seconds"), [(True, 0.2), (False, 0)])
-async def test_moves_of_different_tasks_stay_apart_under_a_go_leader(
-    autojump_clock, leader_is_go, seconds
-) -> None:
-    """Without a pause, a Go member can give a pin the next entry's holders, and unpin its only copy."""
-    pins = [_pin(1, OWN, cid=raw_sha256_cid(bytes([n]))) for n in range(3)]
-    member = _member(*pins)
-    member.consensus.leader_is_go = leader_is_go
-    moves, started = member.content().moves, trio.current_time()
-
-    async with trio.open_nursery() as nursery:
-        for pin, holder in zip(pins[:2], (OTHER, THIRD), strict=True):
-            nursery.start_soon(moves.commit, [(pin, _pin(1, holder, OWN, cid=pin.cid))])
-    await moves.commit([(pins[2], _pin(1, OTHER, OWN, cid=pins[2].cid))])
-
-    assert 3 == len(member.consensus.committed)
-    assert pytest.approx(seconds) == trio.current_time() - started
-
-
 # -- old copies of the pinset
 
 
