@@ -23,6 +23,7 @@ from node.blocks.sources import BlockSources
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.consensus.digests import digests_method
+from node.consensus.go_turns import GoTurns
 from node.consensus.policy import policy_of
 from node.consensus.services import VERSION, member_methods, member_streams
 from node.content.members.go_services import ContentServices
@@ -60,6 +61,7 @@ from node.peers.founder_calls import FounderCalls
 from node.peers.founders import Founders
 from node.peers.leader_placement import LeaderPlacement
 from node.peers.places import Places
+from node.peers.takeover import Takeover
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.server import RpcServer
@@ -114,6 +116,7 @@ class Member:
         relay = partial(relay_report, swarm)
         consensus.set_client(client)
         consensus.set_relay_report(relay)
+        consensus.set_go_turns(go_turns := GoTurns())
         consensus._event_log.cancel()  # noqa: SLF001 - RaftMonitor logs these events with names
         directory = Directory(
             consensus, addresses, client, ipfs, peername=peername, version=VERSION
@@ -127,6 +130,14 @@ class Member:
             name_of=directory.name_of,
             report=partial(events.add, "warning", "raft"),
             relay=relay,
+        )
+        self.takeover = takeover = Takeover(
+            consensus,
+            client,
+            go_turns,
+            name_of=directory.name_of,
+            report=partial(events.add, "info", "raft"),
+            is_enabled=config.cluster.take_lead_from_go,
         )
         address_sync = AddressSync(
             consensus,
@@ -229,6 +240,7 @@ class Member:
         workers = _tasks_of(
             address_sync, temporary_pins, informer, space, disk, digests, history, conditions
         )
+        workers += takeover.tasks
         tasks = workers + _tasks_of(parts, self.founders, monitor, held_blocks, watches)
         tasks += [ipfs.kubo.task] if ipfs.kubo else []
         overview = Overview(
@@ -255,7 +267,7 @@ class Member:
         self.backend = Backend(
             consensus=consensus,
             directory=directory,
-            leadership=LeadershipTransfer(consensus, client),
+            leadership=LeadershipTransfer(consensus, client, takeover),
             rpc=client,
             pins=content.pins,
             content=content,
@@ -280,6 +292,7 @@ class Member:
         methods = (
             member_methods(consensus, swarm, addresses, directory.describe_peer, config.consensus)
             | directory.methods()
+            | takeover.methods()
             | services.methods()
             | block_methods(ipfs, parts.guard)
             | OfferAdmission(ipfs, account, sources, folder.path).methods()

@@ -1175,7 +1175,7 @@ paths:
       operationId: transferLeadership
       tags: [Members]
       summary: Make another member the leader
-      description: Python only. Any member can be asked.
+      description: Python only. Any member can be asked. Under a Go leader, ask the peer in `to`.
       parameters:
         - name: to
           in: query
@@ -1191,7 +1191,7 @@ paths:
         "400": {$ref: "#/components/responses/BadRequest"}
         "409":
           $ref: "#/components/responses/Conflict"
-          description: The leader is a Go peer, which transfers leadership only when it is stopped.
+          description: The leader is a Go peer, and the asked peer is not the one in `to`, or could not take the lead.
         "503":
           $ref: "#/components/responses/Unavailable"
           description: There is no leader, or the peer in `to` is no voter or did not become the leader.

@@ -242,8 +242,8 @@ def leader_command() -> None:
 def leader_transfer(options: Options, *, peer: str) -> None:
     """Make the peer with this ID or name the leader; by default the voter with the longest log.
 
-    Any member can be asked. Writes are delayed by some tens of milliseconds. Exit code 1 if the peer
-    did not become the leader.
+    Any member can be asked. Under a Go leader, ask the peer that shall lead. Writes are delayed by some
+    tens of milliseconds. Exit code 1 if the peer did not become the leader.
     """
     with options.client() as client:
         target = {"to": _find_member(client, peer)} if peer else None

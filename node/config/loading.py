@@ -235,6 +235,7 @@ def _cluster_config(folder: Folder, table: _Values, own: _Values) -> ClusterConf
         pin_recover_interval_s=table["pin_recover_interval"],
         disable_repinning=table["disable_repinning"],
         leave_on_shutdown=table["leave_on_shutdown"],
+        take_lead_from_go=own["take_lead_from_go"],
         repair_after_s=own["repair_after"],
         gc_watermark=own["gc_watermark"],
     )

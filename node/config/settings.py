@@ -92,6 +92,7 @@ class ClusterConfig:
     no_announce_multiaddrs: tuple[str, ...] = ()
     """Addresses, and networks such as ``/ip4/10.0.0.0/ipcidr/8``, that this peer does not announce."""
     leave_on_shutdown: bool = False
+    take_lead_from_go: bool = True
     repair_after_s: float = 0.0
     """A pin that has lacked copies for this time gets new holders; 0 for never."""
     gc_watermark: float | None = 0.0

@@ -232,6 +232,7 @@ async def _serve(running: RunningPeer, member: Member, swarm: PeerSwarm) -> Asyn
             background.start_soon(running.membership.run)
             background.start_soon(running.clone_check.keep_recording, running.addresses.listening)
             yield
+            member.takeover.is_enabled = False
             backend.watches.close_all()
             api_stop.set()
         await running.membership.stop()

@@ -8,6 +8,7 @@
 - ``directory``: the names, versions and IPFS daemons of the members.
 - ``address_sync``, ``discovery``, ``configured_peers``, ``go_dials``: keep the members connected.
 - ``transfer``, ``leader_placement``: move the leadership, on request or to a better connected voter.
+- ``takeover``: takes the lead from a Go leader.
 
 Invariants:
 

@@ -9,6 +9,8 @@ These rules keep leadership from going back and forth:
 - The new leader reaches every member that the old one reaches. It also reaches one more, or needs a
   relay for fewer of them. So in a network that does not change, each transfer leaves fewer members
   stranded, or as many stranded and fewer relayed. The transfers therefore end.
+- A Go voter must reach one more, because Go members mix up pins under a Go leader. ``takeover`` takes the
+  lead back as soon as a Python voter reaches as many.
 - A relayed connection of the leader counts only after ``_LASTING_S``, because a direct one may replace it.
 - Both peers apply the same test: a member is reached if it answers ``Cluster.ID``. An open
   connection is no evidence, because a frozen member keeps its connections.
@@ -31,9 +33,9 @@ from node import limits
 from node.consensus.topology import relayed_pairs
 from node.rpc.asking import ask_all, ask_description, ask_peers, successes
 from node.rpc.client import RpcClient
-from node.rpc.errors import MethodMissing, RpcError
+from node.rpc.errors import RpcError
 from node.rpc.methods import NON_VOTERS, PEER_REPORT
-from node.rpc.peer_report import PeerReport, RelayReport
+from node.rpc.peer_report import RelayReport
 from node.work.backoff import Backoff
 from raft_over_libp2p.errors import OutcomeUnknown, RaftError
 
@@ -59,10 +61,9 @@ class _Offer(NamedTuple):
     """A voter that would be a better leader. Offers compare as tuples, and the greatest is the best."""
 
     gain: int
+    is_python: bool
     fewer_relayed: int
     """How many more members the leader reaches through a relay than this voter does."""
-    is_python: bool
-    """Python voters are preferred, because a Go leader supports neither linearisable reads nor non-voters."""
     voter: PeerID
     stranded: frozenset[PeerID]
     """The members that this voter reaches and the leader does not."""
@@ -148,20 +149,18 @@ class LeaderPlacement:
         offers = [
             _Offer(
                 len(stranded),
-                len(relayed) - counts.get(voter, len(needed)),
                 is_python,
+                len(relayed) - counts.get(voter, len(needed)),
                 voter,
                 stranded,
             )
             for voter, (is_python, stranded) in candidates.items()
         ]
-        return max((each for each in offers if each.gain or each.fewer_relayed > 0), default=None)
+        better = (its for its in offers if its.gain or (its.is_python and its.fewer_relayed > 0))
+        return max(better, default=None)
 
     async def _count_relayed(self, members: set[PeerID]) -> dict[PeerID, int]:
-        """Return how many of ``members`` each of them reaches through a relay, if that is known.
-
-        A Go member does not tell. Its count is known only if every member that might relay has answered.
-        """
+        """Return how many of ``members`` each of them reaches through a relay. A Go member does not tell."""
         own = self._consensus.peer_id
         ask = partial(
             PEER_REPORT.call, self._client, argument=None, timeout_s=limits.OVERVIEW_CALL_S
@@ -169,11 +168,10 @@ class LeaderPlacement:
         reports = {str(own): self.relay()}
         answers = await ask_all(sorted(members - {own}), ask)
         reports |= {str(peer): its.relay for peer, its in successes(answers).items() if its.relay}
-        is_complete = all(isinstance(each, PeerReport | MethodMissing) for each in answers.values())
         ids = set(map(str, members))
         pairs = relayed_pairs(self._consensus.raft.configuration().ids, reports)
         counts = Counter(end for pair in pairs if ids.issuperset(pair) for end in pair)
-        return {peer: counts[str(peer)] for peer in members if str(peer) in reports or is_complete}
+        return {peer: counts[str(peer)] for peer in members if str(peer) in reports}
 
     async def _is_python(self, voter: PeerID) -> bool:
         try:

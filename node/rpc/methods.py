@@ -75,6 +75,10 @@ LOG_IF_UNCHANGED: Final = RemoteMethod("Consensus", "LogIfUnchanged", ENCODED, E
 """Commit each pin or unpin whose CID has the expected pin (``node.consensus.conditional``)."""
 TRANSFER_LEADERSHIP: Final = RemoteMethod("Consensus", "TransferLeadership", BYTES, PEER)
 """Transfer leadership to the given peer, or to the best one."""
+CLAIM_LEAD: Final = RemoteMethod(
+    "Consensus", "ClaimLead", message("leader and term", tuple[str, int]), NUMBER
+)
+"""Return whether the caller may take the lead from the given Go leader (``node.peers.takeover``)."""
 CONNECT_TO: Final = RemoteMethod("Cluster", "ConnectTo", _DESCRIPTION, EMPTY)
 """Connect to the peer that a reply of ``Cluster.ID`` describes."""
 WAIT_FOR_SYNC: Final = RemoteMethod("Consensus", "WaitForSync", EMPTY, EMPTY)

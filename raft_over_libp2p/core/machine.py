@@ -638,6 +638,18 @@ class Machine:
         """
         return self._leader_with_disk(now).transfer_leadership(target)
 
+    def depose_leader(self, now: float) -> bool:
+        """Campaign as if the leader had sent ``TimeoutNow``. Return False if this server may not.
+
+        The leader goes on appending until it hears of the new term, so this server may lose.
+        """
+        state = self._state
+        state.now = now
+        if state.role is not Role.FOLLOWER or state.leader is None or not may_campaign(state):
+            return False
+        self._campaign(is_transfer=True)
+        return True
+
     def snapshot_now(self, now: float) -> bool:
         """Request a snapshot, independently of the interval and the threshold.
 

@@ -755,6 +755,16 @@ class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
             return leader
         raise OutcomeUnknown(f"the transfer did not end within {timeout_s:g} s")
 
+    def depose_leader(self) -> bool:
+        """Start an election although there is a leader. False if this server may not campaign.
+
+        :meta private:
+        """
+        self._check_open()
+        driver = self._driver
+        driver.inbox.wake()
+        return not driver.recovery.drop_reason and driver.core.depose_leader(trio.current_time())
+
     async def snapshot(self, *, timeout_s: float = CALL_TIMEOUT_S) -> Index:
         """Take a snapshot now, compact the log, and return the index of the snapshot.
 

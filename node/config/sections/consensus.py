@@ -166,6 +166,13 @@ RAFT_NODE: Final = Component(
             "For a member it has no effect: use `peers promote` and `peers demote`.",
             is_optional=True,
         ),
+        flag(
+            "take_lead_from_go",
+            "Whether this peer, if it votes, takes the lead from a Go leader. Under a Go leader, Go "
+            "members [mix up pins](go-members.md#a-go-leader).",
+            default=True,
+            is_optional=True,
+        ),
         _raft_duration(
             "join_timeout",
             "30s",

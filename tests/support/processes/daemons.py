@@ -205,6 +205,12 @@ class Daemon:
         return httpx.Client(base_url=self.url, timeout=PATIENCE_S, verify=False)  # noqa: S501
 
 
+def let_go_lead(*daemons: Daemon) -> None:
+    """Keep ``daemons`` from taking the lead from a Go leader, from their next start on."""
+    for daemon in daemons:
+        daemon.environment = daemon.environment | {"CLUSTER_RAFTNODE_TAKELEADFROMGO": "false"}
+
+
 def start_together(*daemons: Daemon, leader: str = "") -> None:
     """Start ``daemons``. If there are Go and Python peers, wait until the language ``leader`` leads."""
     go = [daemon for daemon in daemons if daemon.is_go]
@@ -214,6 +220,8 @@ def start_together(*daemons: Daemon, leader: str = "") -> None:
             daemon.start()
         return
     assert leader in {"go", "python"}, "choose the leader of a mixed cluster"
+    if leader == "go":
+        let_go_lead(*daemons)
     # Python starts first, because a Go daemon shuts down if it finds no leader within 15 s.
     start_together(*python)
     elects_alone = leader == "python" and len(python) > len(go)

@@ -177,6 +177,8 @@ class PythonPeer(Peer):
         service = ServiceJSON.read(Folder(self.folder).service_json)
         for key, value in _RAFT.items():
             service.set(("consensus", "raft"), key, value)
+        # Otherwise Go would lead only for seconds, and few faults would meet a Go leader.
+        service.set(("consensus", "raft_node"), "take_lead_from_go", value=False)
         service.write()
 
     def set_origin(self, others: Sequence[Member], *, joins: bool) -> None:

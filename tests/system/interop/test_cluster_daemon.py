@@ -13,7 +13,14 @@ from keys.cluster_secret import ClusterSecret
 from keys.identity import Identity
 from keys.peer_id import PeerID
 from raft_over_libp2p.host.host import open_swarm
-from tests.support.processes.daemons import PATIENCE_S, Daemon, made_peers, pins_of, writing
+from tests.support.processes.daemons import (
+    PATIENCE_S,
+    Daemon,
+    let_go_lead,
+    made_peers,
+    pins_of,
+    writing,
+)
 from tests.support.waiting import until
 from tests.system.interop.go_daemons import STARTED, run_by_go
 
@@ -56,6 +63,7 @@ def test_a_python_member_adds_peers_under_a_go_leader(tmp_path: Path, cluster_da
             daemon.start()
         for daemon in go:
             daemon.wait_for(STARTED)
+        let_go_lead(asked, new)
         asked.start()
         asked.wait_until(lambda status: status["standing"] == "voter" and status["leader"])
         new.start()

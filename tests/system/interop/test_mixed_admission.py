@@ -8,7 +8,7 @@ import httpx
 import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
-from tests.support.processes.daemons import Daemon, made_peers
+from tests.support.processes.daemons import Daemon, let_go_lead, made_peers
 from tests.support.processes.peer_process import PeerOptions, id_of, introduce
 from tests.support.waiting import until
 from tests.system.daemon.steps import lose
@@ -62,6 +62,7 @@ def test_wiped_joined_peer_takes_nothing_from_a_go_leader_until_it_is_removed(
         _start_go(go, cluster_daemon)
         # The peer knows only the follower, and the leader may not know the peer's address.
         [follower] = [each for each in go if f"Raft Leader: {each.peer_id}" not in go[0].said()]
+        let_go_lead(lost)
         lost.set_join(follower)
         _pin(go[0], 3)
         lost.start()
@@ -119,6 +120,7 @@ def test_peer_under_a_go_leader_is_ready_only_with_the_whole_backlog(
         )
         _pin(go[0], _BACKLOG)
 
+        let_go_lead(late)
         late.start()
 
         assert _BACKLOG == _pins_when_ready(late)

@@ -12,7 +12,7 @@ import dns.rrset
 import pytest
 
 from tests.support.processes.cluster import open_cluster
-from tests.support.processes.daemons import Daemon
+from tests.support.processes.daemons import Daemon, let_go_lead
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -60,6 +60,7 @@ def test_peers_join_by_dnsaddr_and_websocket(network: None, tmp_path: Path) -> N
     records: dict[str, list[str]] = {}
     with name_server(records), open_cluster(tmp_path, "go python go", founders=1) as cluster:
         founder, python, last = cluster.members
+        let_go_lead(python)
         founder.stop()
         for member in cluster.members:
             records[member.name] = [use_websocket_and_the_name_server(member, resolv_conf)]

@@ -15,7 +15,7 @@ from node import Consensus, open_swarm
 from pinstate.cid import parse_cid
 from pinstate.pin import Pin
 from tests.support.processes.cluster import ADDRESS, PATIENCE_S, Cluster, open_cluster
-from tests.support.processes.daemons import Daemon
+from tests.support.processes.daemons import Daemon, let_go_lead
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -25,6 +25,7 @@ def cluster(network: None, tmp_path: Path) -> Iterator[Cluster]:
     """A Go leader, a Python member, and a Go daemon that is not started."""
     with open_cluster(tmp_path, "go python go", founders=1) as cluster:
         go, python, _ = cluster.members
+        let_go_lead(python)
         python.set_join(go)
         python.start()
         cluster.wait_until_ready(go, python)

@@ -4,7 +4,7 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -57,6 +57,20 @@ def archive_service(cluster: Cluster, folder: Path) -> Iterator[httpx.Client]:
         service.wait(PATIENCE_S)
 
 
+def watch_under_go(cluster: Cluster, peer: BlockingClusterPeer) -> Generator[object]:
+    """Wait until a program's member has taken the lead, give it to the first Go daemon, and watch."""
+
+    def leader() -> str:
+        with closing(peer.watch()) as events:
+            return next(events).peer_id
+
+    go, other_go, _ = (member.peer_id for member in cluster.members)
+    cluster.wait_until(lambda: leader() not in {None, go, other_go}, "a program takes the lead")
+    peer.transfer_leadership(go)
+    cluster.wait_until(lambda: leader() == go, "the embedded peer follows Go")
+    return peer.watch()
+
+
 def test_service_with_its_own_store_and_an_embedded_peer_are_members_beside_go(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -87,9 +101,9 @@ def test_service_with_its_own_store_and_an_embedded_peer_are_members_beside_go(
                 ipfs=spare.kubo.api_multiaddr,
                 settings={"cluster.mdns_interval": "0s"},
             ) as peer,
-            closing(peer.watch()) as events,
+            closing(watch_under_go(cluster, peer)) as events,
         ):
-            assert next(events).peer_id in {go.peer_id, other_go.peer_id}
+            assert go.peer_id == next(events).peer_id
             uploaded = peer.add(b"uploaded in a program", replication=4).cid_text
             assert b"in a program" in (cars / f"{uploaded}.car").read_bytes()
             assert all(member.holds(uploaded) for member in cluster.members)

@@ -10,6 +10,7 @@ from pinstate.pin import Pin
 from tests.support.long_cases import first_in_ci
 from tests.support.node.odd_pins import FALSE_HOLDER, ORIGINS
 from tests.support.processes.cluster import open_cluster
+from tests.support.processes.daemons import let_go_lead
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -37,6 +38,7 @@ def test_go_member_lists_and_exports_all_accepted_pins(
     with open_cluster(tmp_path, languages, founders=1, environment={"TZ": "Etc/GMT-14"}) as cluster:
         first, second = cluster.members
         second.arguments = ("--bootstrap", first.multiaddr)
+        let_go_lead(second)
         second.start()
         cluster.wait_until_ready(first, second)
         go, ours = (first, second) if leader == "go" else (second, first)

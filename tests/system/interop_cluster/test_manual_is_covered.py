@@ -28,6 +28,7 @@ _TESTED_ELSEWHERE = {
         "Commands of the cluster",
     },
     "system/interop_cluster/test_sockets.py": {"Unix sockets"},
+    "system/interop_cluster/test_takeover.py": {"Who leads"},
     "unit/node/http/test_roles.py": {"Tokens", "The role of each route"},
 }
 """Files below ``tests/``, each with the sections whose subject it tests."""

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.processes.cluster import open_cluster
+from tests.support.processes.daemons import let_go_lead
 from tests.system.interop_cluster.manual import Files, follows, run, stored_pin
 
 pytestmark = pytest.mark.ipfs_cluster
@@ -21,6 +22,7 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
         tmp_path, "go python", founders=1, environment={"CLUSTER_SECRET": ""}
     ) as cluster:
         go, pod = cluster.members
+        let_go_lead(pod)
         pod.arguments = ("--upgrade", "--bootstrap", go.multiaddr, "--leave")
         pod.start()
         cluster.wait_until_ready()
@@ -64,6 +66,7 @@ def test_a_pod_keeps_its_content_when_its_cluster_has_begun_anew(
         tmp_path, "go python", founders=1, environment={"CLUSTER_RAFT_TRAILINGLOGS": "1"}
     ) as cluster:
         first, pod = cluster.members
+        let_go_lead(pod)
         pod.arguments = ("--bootstrap", first.multiaddr, "--leave")
         pod.start()
         cluster.wait_until_ready()

@@ -6,6 +6,7 @@ import pytest
 
 from pinstate.cid import cid_text, raw_sha256_cid
 from tests.support.processes.cluster import open_cluster
+from tests.support.processes.daemons import let_go_lead
 
 pytestmark = pytest.mark.ipfs_cluster
 
@@ -15,6 +16,7 @@ def test_follower_of_a_go_leader_shows_a_write_as_soon_as_it_has_answered(
 ) -> None:
     with open_cluster(tmp_path, "go python", founders=1) as cluster:
         go, python = cluster.members
+        let_go_lead(python)
         python.set_join(go)
         python.start()
         cluster.wait_until_ready(go, python)

@@ -159,7 +159,7 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
     }
     only_with_founders = {methods.FOUNDER_REPORT, methods.TAKE_PLACE, methods.REACHES}
     about_copies = {methods.PIN_TRACKER_VERIFY, methods.PIN_TRACKER_STATUSES}  # It has none.
-    unserved = only_with_founders | about_copies
+    unserved = only_with_founders | about_copies | {methods.CLAIM_LEAD}  # It leaves Go the lead.
     expected = dict.fromkeys(names - open_ones, ErrorType.AUTHORISATION)
     refusals = {}
     async with pair.open(is_trusted=False, first=[]):

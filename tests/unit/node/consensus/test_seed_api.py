@@ -31,6 +31,7 @@ BEYOND_THE_SEED = {
     "demote_peer",
     "check_removal",
     "set_relay_report",
+    "set_go_turns",
     "database",
     "until_applied",
     "take_folder_lock",

@@ -149,6 +149,9 @@ class _DiskFails(FakeConsensus):
     def set_relay_report(self, report: object) -> None:
         pass
 
+    def set_go_turns(self, turns: object) -> None:
+        """Nothing is written."""
+
     def set_client(self, client: object) -> None:
         """Nothing is forwarded."""
 

@@ -260,6 +260,17 @@ async def test_go_voters_that_need_a_relay_as_often_get_no_leadership(autojump_c
 
 
 @pytest.mark.slow
+async def test_a_go_voter_gets_no_leadership_only_because_it_needs_no_relay(autojump_clock):
+    one, two, relay, go = MEMBERS[:4]
+    async with a_cluster(4, go=[go]) as cluster:
+        await cluster.world.leader.raft.demote_voter(str(relay))
+        cluster.circuits = {(one, two): relay}
+        await trio.sleep(120)
+
+        assert cluster.reports == []
+
+
+@pytest.mark.slow
 async def test_a_circuit_that_is_soon_replaced_moves_nothing(autojump_clock):
     async with a_cluster(3) as cluster:
         for _ in range(5):

@@ -4,7 +4,9 @@ import pytest
 import trio
 
 from keys.identity import Identity
+from node.consensus.go_turns import GoTurns
 from node.consensus.services import consensus_methods, transfer_method
+from node.peers.takeover import Takeover
 from node.peers.transfer import LeadershipTransfer
 from node.rpc.client import RpcClient
 from node.rpc.error_codes import encode_error
@@ -22,7 +24,9 @@ def _served(world: World, *, is_go: bool = False) -> dict[object, LeadershipTran
     made = {}
     for peer, consensus in world.peers.items():
         host = world.swarm.host(peer)
-        made[peer] = LeadershipTransfer(consensus, RpcClient(host))
+        client = RpcClient(host)
+        takeover = Takeover(consensus, client, GoTurns(), name_of=str, report=print)
+        made[peer] = LeadershipTransfer(consensus, client, takeover)
         methods = consensus_methods(consensus) | ({} if is_go else transfer_method(consensus))
         host.serve(PROTOCOL_ID, RpcServer(methods).handle)
     return made
@@ -94,7 +98,7 @@ async def test_transfer_is_refused_while_a_go_peer_leads(autojump_clock) -> None
     async with three_peers() as three:
         served = _served(three, is_go=True)
 
-        with pytest.raises(ProposalRefused, match="a Go peer transfers it only when it is stopped"):
+        with pytest.raises(ProposalRefused, match="a Go peer cannot transfer it"):
             await served[three.followers[0].peer_id].transfer(None, timeout_s=5)
 
 
