@@ -3,10 +3,13 @@
 :class:`PinWriter` reads the stored pin, lets its caller decide, and chooses whether the write gets a
 condition. :class:`PinSender` chooses the way to the leader, by what the leader of the term supports:
 
+==================  ==================================  ===================================
 Write               First choice                        Otherwise
+==================  ==================================  ===================================
 no condition        ``Raft.propose``                    the RPC ``LogPin`` or ``LogUnpin``
 one condition       ``Raft.propose_if``                 as several conditions
 several conditions  the RPC ``LogIfUnchanged``          ``conditional.compare_and_send``
+==================  ==================================  ===================================
 
 Invariants
 ----------
@@ -31,8 +34,8 @@ Invariants
 """
 
 import math
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from itertools import count
 from typing import Final
@@ -115,16 +118,33 @@ class PinWriter:
             # Go, a CID that is nowhere in this peer's log is written without either.
             if (is_go := leader_lacks(raft, READ_INDEX)) and raft.may_apply_soon(cid):
                 await self.sync(deadline)
-            if not is_go or cid in pinset_of(consensus):
-                if may_overwrite and not has_record(stored := pinset_of(consensus).get(cid)):
-                    if await self.write_if_unchanged(stored, new := decide(stored), deadline):
-                        return stored, new
-                    # ``change`` does not sync for a CID that this peer has just seen removed.
-                    await self.sync(deadline)
+            if may_overwrite and not (is_go or has_record(stored := pinset_of(consensus).get(cid))):
+                if await self.write_if_unchanged(stored, new := decide(stored), deadline):
+                    return stored, new
+                # ``change`` does not sync for a CID that this peer has just seen removed.
+                await self.sync(deadline)
+            if not is_go or cid in pinset_of(consensus) or cid in self._locks:
                 return await self.change(cid, decide, deadline)
-        new = decide(stored := pinset_of(consensus).get(cid))
-        await self.write(stored, new, deadline)
+        # A Go leader checks no condition, so only the lock keeps this peer's writes of one CID apart.
+        async with self._locked(cid, deadline):
+            new = decide(stored := pinset_of(consensus).get(cid))
+            await self.write(stored, new, deadline)
         return stored, new
+
+    @asynccontextmanager
+    async def _locked(self, cid: bytes, deadline: float) -> AsyncIterator[None]:
+        lock = self._locks.setdefault(cid, trio.Lock())
+        try:
+            lock.acquire_nowait()
+        except trio.WouldBlock:
+            with trio.move_on_at(deadline) as waiting:
+                await lock.acquire()
+            if waiting.cancelled_caught:
+                raise ProposalRefused("earlier writes of this CID did not end in time") from None
+        try:
+            yield
+        finally:
+            lock.release()
 
     async def write(self, stored: Pin | None, new: Pin | None, deadline: float) -> None:
         """Replace the pin that the caller has just read by ``new``, or remove it for None."""
@@ -151,15 +171,7 @@ class PinWriter:
         if cid in pinset_of(self._consensus):
             await self.sync(deadline)
         # Concurrent writes of one CID would make each other start again, so they wait for a lock.
-        lock = self._locks.setdefault(cid, trio.Lock())
-        try:
-            lock.acquire_nowait()
-        except trio.WouldBlock:
-            with trio.move_on_at(deadline) as waiting:
-                await lock.acquire()
-            if waiting.cancelled_caught:
-                raise ProposalRefused("earlier writes of this CID did not end in time") from None
-        try:
+        async with self._locked(cid, deadline):
             stored, refusals = pinset_of(self._consensus).get(cid), 0
             while refusals < _MAX_EQUAL_REFUSALS:
                 new = decide(stored)
@@ -172,8 +184,6 @@ class PinWriter:
                 "this peer's copy of the pin differs from the leader's. Ask the leader, or correct "
                 "the pin with `raft-node check`"
             )
-        finally:
-            lock.release()
 
     async def write_if_unchanged(self, old: Pin | None, new: Pin | None, deadline: float) -> bool:
         """Make one attempt to replace ``old`` by ``new``. Return False if the pin is another by now."""

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from itertools import pairwise
 from unittest.mock import AsyncMock
 
@@ -134,17 +135,21 @@ async def test_writes_of_a_full_peer_for_other_holders_stay_apart_under_a_go_lea
     assert (6, are_apart) == (len(commits), min(gaps_s) >= PAUSE_S)
 
 
-async def test_writes_of_one_pin_that_wait_for_their_turn_lose_no_change(autojump_clock) -> None:
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_writes_of_one_pin_that_wait_for_their_turn_lose_no_change(autojump_clock, is_stored):
     async with led_by("go") as world:
         follower = world.followers[0]
-        await follower.log_pin(A)
+        if is_stored:
+            await follower.log_pin(A)
         await follower.wait_for_sync()
         follower.set_go_turns(turns := GoTurns())
         writer = PinWriter(follower)
 
         async with trio.open_nursery() as nursery, turns.turn("other holders", soon()):
             for _ in range(3):
-                nursery.start_soon(writer.commit, A.cid, add_letter, soon())
+                nursery.start_soon(
+                    partial(writer.commit, may_overwrite=True), A.cid, add_letter, soon()
+                )
             await trio.sleep(2)
 
         assert "xxx" == world.leader.state().get(A.cid).name
