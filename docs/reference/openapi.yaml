@@ -60,6 +60,8 @@ paths:
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
         - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/keep-names"}
+        - {$ref: "#/components/parameters/keep-options"}
       responses:
         "200":
           description: The pin as it was committed. Of several names, it has only that of the request, with its date and expiry.
@@ -301,6 +303,8 @@ paths:
         - {$ref: "#/components/parameters/origins"}
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
+        - {$ref: "#/components/parameters/keep-names"}
+        - {$ref: "#/components/parameters/keep-options"}
         - name: keep-dates
           in: query
           description: >-
@@ -420,70 +424,57 @@ paths:
         Each file or folder that has no folder around it gets a recursive pin. No CID is sent before the whole upload
         has succeeded. [Uploads](../guide/files.md) says what success means. `timeout` applies to each commit.
       parameters: &addParameters
-        - &add-local
-          name: local
+        - name: local
           in: query
           description: Prefer this peer as a holder, and leave it to the other holders to fetch the content.
           schema: {type: boolean, default: false}
-        - &add-no-pin
-          name: no-pin
+        - name: no-pin
           in: query
           description: Only put the blocks on the members that would hold the pins.
           schema: {type: boolean, default: false}
-        - &add-wrap-with-directory
-          name: wrap-with-directory
+        - name: wrap-with-directory
           in: query
           description: Put all files into a new folder.
           schema: {type: boolean, default: false}
-        - &add-chunker
-          name: chunker
+        - name: chunker
           in: query
           description: How files are cut into blocks, as in Kubo.
           schema: {type: string, default: size-262144}
-        - &add-layout
-          name: layout
+        - name: layout
           in: query
           description: The shape of the tree of blocks.
           schema: {enum: [balanced, trickle], default: balanced}
-        - &add-cid-version
-          name: cid-version
+        - name: cid-version
           in: query
           description: The version of the CIDs.
           schema: {enum: [0, 1], default: 0}
-        - &add-raw-leaves
-          name: raw-leaves
+        - name: raw-leaves
           in: query
           description: Store the data of files in raw blocks. It is true by default if `cid-version` is 1.
           schema: {type: boolean}
-        - &add-hash
-          name: hash
+        - name: hash
           in: query
           description: The hash function.
           schema: {type: string, default: sha2-256}
-        - &add-nocopy
-          name: nocopy
+        - name: nocopy
           in: query
           description: Kubo's option for its filestore.
           schema: {type: boolean, default: false}
-        - &add-progress
-          name: progress
+        - name: progress
           in: query
           description: >-
             Also send lines with the bytes that were read. A failure after such a line is the last line, and the status
             stays 200.
           schema: {type: boolean, default: false}
-        - &add-stream-channels
-          name: stream-channels
+        - name: stream-channels
           in: query
           description: If false, the answer is one array.
           schema: {type: boolean, default: true}
-        - &add-format
-          name: format
+        - name: format
           in: query
           description: With `car`, the only part is a [CAR file](../guide/files.md#car-files), and its root is pinned.
           schema: {enum: [unixfs, car], default: unixfs}
-        - &add-shard
-          name: shard
+        - name: shard
           in: query
           description: Sharding is refused.
           schema: {const: false}
@@ -501,6 +492,9 @@ paths:
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
         - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/show-pin"}
+        - {$ref: "#/components/parameters/keep-names"}
+        - {$ref: "#/components/parameters/keep-options"}
       requestBody:
         required: true
         description: >-
@@ -658,6 +652,8 @@ paths:
         - {$ref: "#/components/parameters/pin-update"}
         - {$ref: "#/components/parameters/shard-size"}
         - {$ref: "#/components/parameters/show-replaced"}
+        - {$ref: "#/components/parameters/keep-names"}
+        - {$ref: "#/components/parameters/keep-options"}
       responses:
         "200":
           description: The pin as it was committed.
@@ -776,36 +772,7 @@ paths:
       description: >-
         Python only. It works like `POST /add`. Daemons of Go lack the routes below `/raft/keep-names`, and those of 0.8
         [keep the names of a pin](../guide/names.md) only there.
-      parameters:
-        - *add-local
-        - *add-no-pin
-        - *add-wrap-with-directory
-        - *add-chunker
-        - *add-layout
-        - *add-cid-version
-        - *add-raw-leaves
-        - *add-hash
-        - *add-nocopy
-        - *add-progress
-        - *add-stream-channels
-        - *add-format
-        - *add-shard
-        - {$ref: "#/components/parameters/timeout"}
-        - {$ref: "#/components/parameters/name"}
-        - {$ref: "#/components/parameters/replication"}
-        - {$ref: "#/components/parameters/replication-min"}
-        - {$ref: "#/components/parameters/replication-max"}
-        - {$ref: "#/components/parameters/mode"}
-        - {$ref: "#/components/parameters/user-allocations"}
-        - {$ref: "#/components/parameters/expire-at"}
-        - {$ref: "#/components/parameters/expire-in"}
-        - {$ref: "#/components/parameters/meta"}
-        - {$ref: "#/components/parameters/origins"}
-        - {$ref: "#/components/parameters/pin-update"}
-        - {$ref: "#/components/parameters/shard-size"}
-        - {$ref: "#/components/parameters/show-replaced"}
-        - {$ref: "#/components/parameters/show-pin"}
-        - {$ref: "#/components/parameters/keep-options"}
+      parameters: *addParameters
       requestBody:
         required: true
         description: The files, as for `POST /add`.
@@ -832,24 +799,7 @@ paths:
       summary: Add a pin, and keep the stored names
       description: >-
         Python only. It works like `POST /pins/{cid}`.
-      parameters: &namedPinParameters
-        - {$ref: "#/components/parameters/cidOrPath"}
-        - {$ref: "#/components/parameters/timeout"}
-        - {$ref: "#/components/parameters/name"}
-        - {$ref: "#/components/parameters/replication"}
-        - {$ref: "#/components/parameters/replication-min"}
-        - {$ref: "#/components/parameters/replication-max"}
-        - {$ref: "#/components/parameters/mode"}
-        - {$ref: "#/components/parameters/user-allocations"}
-        - {$ref: "#/components/parameters/expire-at"}
-        - {$ref: "#/components/parameters/expire-in"}
-        - {$ref: "#/components/parameters/meta"}
-        - {$ref: "#/components/parameters/origins"}
-        - {$ref: "#/components/parameters/pin-update"}
-        - {$ref: "#/components/parameters/shard-size"}
-        - {$ref: "#/components/parameters/show-replaced"}
-        - {$ref: "#/components/parameters/keep-names"}
-        - {$ref: "#/components/parameters/keep-options"}
+      parameters: *pinParameters
       responses:
         "200":
           description: The pin as it was committed.
@@ -883,7 +833,7 @@ paths:
       operationId: pinManyKeepingNames
       tags: [Pins]
       summary: Add many pins, and keep the stored names
-      description: Python only. It works like `POST /pins`, and also takes the parameters `keep-names` and `keep-options` of the other routes below `/raft/keep-names`.
+      description: Python only. It works like `POST /pins`.
       parameters: *listParameters
       requestBody: {$ref: "#/components/requestBodies/PinLines"}
       responses:
@@ -896,7 +846,7 @@ paths:
       summary: Adopt a copy, and keep the stored names
       description: >-
         Python only. It works like `POST /raft/adopt/{cid}`.
-      parameters: *namedPinParameters
+      parameters: *pinParameters
       responses:
         "200":
           description: The pin as it was committed.
@@ -1775,17 +1725,17 @@ components:
     keep-options:
       name: keep-options
       in: query
-      description: A CID that is pinned already also keeps the options that the request does not name.
+      description: Python only. A CID that is pinned already keeps the options that the request does not name. Go ignores it, so send it below `/raft/keep-names`, which Go lacks.
       schema: {type: boolean, default: false}
     keep-names:
       name: keep-names
       in: query
-      description: A request without a name is a second job, and [no edit](../guide/names.md#requests-without-a-name). With `false`, it may be refused.
-      schema: {type: boolean, default: true}
+      description: Python only. A request without a name is a second job, and [no edit](../guide/names.md#requests-without-a-name). It is the default below `/raft/keep-names`.
+      schema: {type: boolean}
     show-pin:
       name: show-pin
       in: query
-      description: The line of each root has the field `pin`.
+      description: Python only. The line of each root has the field `pin`.
       schema: {type: boolean, default: false}
     show-replaced:
       name: show-replaced

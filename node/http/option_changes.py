@@ -51,7 +51,8 @@ class OptionChanges:
         self._is_upload = is_upload
         self.keeps = flag(query, KEEP_OPTIONS)
         self._reports = flag(query, SHOW_REPLACED)
-        self._shows_pin = flag(query, SHOW_PIN)
+        self._shows_pin = is_upload and flag(query, SHOW_PIN)
+        self._amend_pin = amend_of(query)
         self._seen: dict[bytes, tuple[Pin, Pin | None]] = {}
         """What the request has asked for its name, and the pin that was stored before."""
         self._now_ns = 0
@@ -72,7 +73,7 @@ class OptionChanges:
         if stored and self.keeps:
             pin = self._edit(pin, stored)
         elif not self._is_upload:
-            pin = amend_of(self._query)(pin, stored)
+            pin = self._amend_pin(pin, stored)
         self._seen[pin.cid] = pin, stored
         return no_weaker(pin, stored) if self._is_upload else pin
 

@@ -184,9 +184,8 @@ def _given_factors(query: QueryParams) -> tuple[int, int]:
 
 def amend_of(query: QueryParams) -> Callable[[Pin, Pin | None], Pin]:
     """Return the rule of ``pin_merging`` for a request that pins a CID with the options in ``query``."""
-    if query.get("pin-update"):  # Most of its options are those of another pin.
-        return no_weaker
-    return partial(as_given, factors=_given_factors(query), is_job=flag(query, KEEP_NAMES))
+    given = partial(as_given, factors=_given_factors(query), is_job=flag(query, KEEP_NAMES))
+    return no_weaker if query.get("pin-update") else given  # An update has another pin's options.
 
 
 def pin_of_json(fields: object, options: Pin) -> Pin:

@@ -16,6 +16,7 @@ from starlette.datastructures import QueryParams
 
 from node.api.pin_lists import KEEP_DATES
 from node.api.pin_names import NAMES_KEY, has_record, only_recorded
+from node.api.pin_query import KEEP_NAMES, KEEP_OPTIONS
 from node.content.placement.pin_dates import date_of
 from node.content.placement.replaced_pins import unmarked
 from node.http.backend import Backend
@@ -44,6 +45,8 @@ class PinImport:
         self._require_admin = require_admin
         self._options = options
         self._keeps_dates = flag(query, KEEP_DATES)
+        for name in KEEP_NAMES, KEEP_OPTIONS:  # A malformed one must fail before the first line.
+            flag(query, name)
 
     async def add(self, fields: JSONObject, timeout_s: float) -> None:
         """Add the pin of one line."""

@@ -225,6 +225,8 @@ def _check_recovered(daemon: Daemon, ipfs: StockedKubo, expected: dict[str, Any]
 
     with daemon.http() as http:  # Replace and remove rows that the release wrote.
         changed = http.post(f"/pins/{cid_of(3)}?name=again").raise_for_status().json()
+        earlier = {"name": pins[cid_of(3)]["name"]}
+        http.delete(f"/raft/keep-names/pins/{cid_of(3)}", params=earlier).raise_for_status()
         http.delete(f"/pins/{cid_of(36)}").raise_for_status()
     assert 0 == daemon.stop(), daemon.said()
     daemon.start()

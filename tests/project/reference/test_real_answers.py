@@ -162,7 +162,7 @@ def _pins(rest: Caller, first: Daemon) -> None:
     assert B == rest("POST /pins/{cid}", "ipns/site", params={"pin-update": A})["cid"]
     rest("POST /pins/{cid}", "no-cid", status=400)
     rest("POST /pins/{cid}", C, params={"pin-update": D}, status=404)
-    rest("POST /pins/{cid}", A, params={"mode": "direct"}, status=409)
+    rest("POST /pins/{cid}", A, params={"name": "a", "mode": "direct"}, status=409)
     rest("POST /pins/{cid}", C, params={"replication": 3}, status=500)
     rest("POST /pins/{cid}", "ipns/unknown", status=502)
     linearizable = {"consistency": "linearizable"}
@@ -219,8 +219,11 @@ def _uploads(rest: Caller) -> None:
     rest("POST /raft/keep-options/add", files=files, params={"meta-kept": "1"})
     rest("POST /raft/keep-options/pins/{cid}", added["cid"], params={"meta-kept": "1"})
     shown = {"show-replaced": True}
-    assert rest("POST /pins/{cid}", added["cid"], params=shown | {"name": "a"})["replaced"]
-    rest("POST /add", files=files, params=local | shown | {"stream-channels": False})
+    assert rest("POST /pins/{cid}", added["cid"], params=shown | {"meta-a": "b"})["replaced"]
+    briefly = {"expire-in": "1h", "show-pin": True, "stream-channels": False}
+    assert ["expire_at"] == rest("POST /add", files=files, params=local | shown | briefly)[0][
+        "kept"
+    ]
     sized = {"size": True}
     rest.until(lambda status: status["size"] == 7, "GET /pins/{cid}", added["cid"], params=sized)
     rest("GET /pins", params=sized | {"cids": added["cid"]})
@@ -247,6 +250,7 @@ def _uploads(rest: Caller) -> None:
 def _names(rest: Caller, cid: str, files: dict[str, tuple[str, bytes]]) -> None:
     shown = {"show-replaced": True}
     rest("POST /raft/add", files=files, params={"no-pin": True})
+    rest("GET /raft/keep-names/add", status=204)
     rest("POST /raft/keep-names/add", files=files, params=shown | {"name": "a"})
     rest("POST /raft/keep-names/pins/{cid}", cid, params=shown | {"name": "b"})
     rest("POST /raft/keep-names/pins", lines=[{"cid": cid, "name": "c"}])

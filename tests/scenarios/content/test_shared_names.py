@@ -168,7 +168,7 @@ def test_member_whose_clock_is_ahead_drops_no_name(size):
     @scenario(size=size)
     async def play(cluster):
         wrong, file = cluster.machines[0], File("a")
-        await wrong.request(f"POST /add?name=kept&expire-in=1h", multipart(data_of(file)))
+        await wrong.request("POST /add?name=kept&expire-in=1h", multipart(data_of(file)))
         wrong.set_clock(86_400)
 
         await wrong.request(f"POST /pins/{file.text}?name=new")
@@ -187,7 +187,7 @@ def test_member_whose_clock_is_ahead_drops_no_name(size):
 @scenario(size=3)
 async def test_member_whose_clock_has_just_jumped_ahead_finds_each_live_name(cluster, api, line):
     wrong, file = cluster.machines[0], File("a")
-    await wrong.request(f"POST /add?name=kept&expire-in=1h", multipart(data_of(file)))
+    await wrong.request("POST /add?name=kept&expire-in=1h", multipart(data_of(file)))
     await trio.sleep(5)
     wrong.set_clock(86_400)
 

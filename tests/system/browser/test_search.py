@@ -66,7 +66,7 @@ async def test_search_box_finds_pins_shows_holders_and_pages(tmp_path: Path) -> 
 
 
 async def test_search_box_finds_a_pin_by_each_name_with_its_date_and_expiry(tmp_path: Path) -> None:
-    monthly = merged(Pin.of(PINS[0].cid, name="<b>monthly"), None, 10**18, 0)
+    monthly = Pin.of(PINS[0].cid, name="<b>monthly", timestamp=10**18)
     daily = Pin.of(monthly.cid, name="daily", expire_at=4 * 10**18, timestamp=15 * 10**17)
     consensus = FakeConsensus(PinState([merged(daily, monthly, daily.timestamp, 0)]))
     backend = fake_backend(consensus, api_config(tmp_path))

@@ -152,7 +152,7 @@ def test_drained_peer_is_removed_with_its_disk_and_added_again(cluster: Cluster)
     with sole_copies(cluster) as files:
         on_all = files.add(*cluster.members)
         assert "too few members" in run(first, "peers", "drain", old.name, *PATIENT, code=1)
-        run(first, "pin", "add", "--replication", "2", "-", stdin=on_all)
+        run(first, "pin", "add", "--keep-options", "--replication", "2", "-", stdin=on_all)
 
         assert "may be removed" in run(second, "peers", "drain", old.name, *PATIENT)
         assert "\n0 pins left without a holder" in run(first, "peers", "rm", old.name)

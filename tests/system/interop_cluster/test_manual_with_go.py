@@ -56,8 +56,19 @@ def test_go_holder_keeps_the_only_copy_while_the_factor_is_lowered(cluster: Clus
     with sole_copies(cluster) as files:
         cid = files.add(go)
         with unable_to_fetch(ours, go):
-            run(ours, "pin", "add", "-r", "2", "-", stdin=cid)
-            run(ours, "pin", "add", "-r", "1", "--allocations", ours.peer_id, "-", stdin=cid)
+            run(ours, "pin", "add", "--keep-options", "-r", "2", "-", stdin=cid)
+            run(
+                ours,
+                "pin",
+                "add",
+                "--keep-options",
+                "-r",
+                "1",
+                "--allocations",
+                ours.peer_id,
+                "-",
+                stdin=cid,
+            )
             files.add(go)  # The Go member has now applied the lower factor.
             go.kubo.collect_garbage()
             assert {go.name} == files.readers(cid)
