@@ -111,7 +111,7 @@ paths:
       summary: Replace a pin
       description: >-
         The new pin gets the holders of the old one. This API hides the old pin at once, but the pinset keeps it until
-        the new one is stored. If other names keep the old content, only the request's name goes, and at once.
+        the new one is stored. Other names of the old pin stay.
       requestBody:
         required: true
         content:

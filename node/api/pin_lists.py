@@ -54,7 +54,10 @@ class Sent(NamedTuple):
 
 def line_of(pin: PinFields) -> bytes:
     """Return ``pin`` as a line in the body of a request."""
-    return json.dumps({name: pin[name] for name in pin if name not in _IN_URL}).encode() + b"\n"
+    text = json.dumps({name: pin[name] for name in pin if name not in _IN_URL}, ensure_ascii=False)
+    return (
+        text.encode(errors="backslashreplace") + b"\n"
+    )  # That gives a lone surrogate JSON's escape.
 
 
 def removal_of(cid: str, listed: Mapping[str, object]) -> PinFields:

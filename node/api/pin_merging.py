@@ -5,8 +5,8 @@ two steps. The first turns the request into the options of its own name: :func:`
 or :func:`edited`. Then :func:`merged` combines these with the other names. Invariants:
 
 1. A write changes no name but those that it gives. It drops only the names that have expired.
-2. No name gets the expiry of another.
-3. While a pin has several names, no write lowers a factor, removes a key of metadata, or makes it direct.
+2. No name gets the expiry of another. Only an edit gives a new name the other options of the pin.
+3. While a pin has several names, no write lowers a factor or makes it direct.
 4. Only a request that gives the CID can lower a factor or shorten an expiry, and only by giving that value.
    The sender of an upload does not know that its content is pinned already.
 5. No name counts as the name "". But on a pin that lacks "", a request without a name may be an edit.
@@ -15,11 +15,11 @@ or :func:`edited`. Then :func:`merged` combines these with the other names. Inva
 The first step gets the stored pin without its expired names.
 """
 
-import json
 import shlex
 from typing import Final
 
 from node import limits
+from node.api.pin_lists import line_of
 from node.api.pin_names import (
     Name,
     as_named,
@@ -27,7 +27,6 @@ from node.api.pin_names import (
     names_of,
     shown_name,
     with_names,
-    without_record,
 )
 from node.api.pin_query import completed_factors
 from node.escaping import quoted_names
@@ -45,34 +44,37 @@ class NameRefused(Exception):
 
 
 def no_weaker(request: Pin, stored: Pin | None) -> Pin:
-    """Return ``request`` with the copies and the metadata of ``stored``, and its name's longer life."""
+    """Return ``request`` with the copies of ``stored``, and the metadata and the life of its name."""
     if stored is None or stored.type != PinType.DATA:
         return request
     own = names_of(stored).get(request.name)
-    if own and own.end_s > shown_name(request).end_s:
-        request = request.replace(expire_at=own.expire_s * NANOSECONDS_PER_S or None)
-    return _with_needs_of(without_record(stored), request)
+    if own and not has_record(request):  # An edit of several names has their options already.
+        if own.end_s > shown_name(request).end_s:
+            request = request.replace(expire_at=own.expire_s * NANOSECONDS_PER_S or None)
+        if own.metadata:
+            request = request.replace(metadata={**own.metadata, **(request.metadata or {})})
+    return _with_needs_of(stored, request)
 
 
 def as_given(
     request: Pin, stored: Pin | None, factors: tuple[int, int] = _NOT_GIVEN, *, is_job: bool = False
 ) -> Pin:
-    """Return ``request`` with the copies and the metadata of ``stored``, unless it gives its own.
+    """Return ``request`` with the copies of ``stored`` and the metadata of its name, unless it gives its own.
 
     ``factors`` are those that the request gives, and 0 for the others. ``is_job`` tells that the request is
     no edit, even if it has no name. Raises ``NameRefused``.
     """
     if stored is None or stored.type != PinType.DATA:
         return request
-    both = _with_needs_of(without_record(stored), request)
-    least, most = completed_factors(factors, _factors_of(both))
+    least, most = completed_factors(factors, _factors_of(_with_needs_of(stored, request)))
+    own = names_of(stored).get(request.name)
     new = request.replace(
         replication_factor_min=least,
         replication_factor_max=most,
-        metadata=request.metadata or both.metadata or request.metadata,
+        metadata=request.metadata or (own and own.metadata) or request.metadata,
     )
     is_lower = _factors_of(_with_needs_of(stored, new)) != (least, most)
-    if not (is_job or _is_named(request, stored)) and (is_lower or _ends_before(request, stored)):
+    if not (is_job or request.name or own) and (is_lower or _ends_before(request, stored)):
         raise _ambiguous(request, stored, factors)
     return new
 
@@ -83,22 +85,21 @@ def edited(request: Pin, stored: Pin, given: dict[str, object], *, is_edit: bool
     ``given`` has the fields that ``request`` gives. ``is_edit`` tells that its user has asked for an edit.
     Then a request without a name changes the pin as it is. Raises ``NameRefused``.
     """
-    if "name" in given or has_record(request):
-        return as_named(stored, request.name)
-    if is_edit and "expire_at" not in given:
+    names, is_bare = names_of(stored), not (request.metadata or given.keys() - {"mode"})
+    is_named = "name" in given or has_record(request)
+    if is_edit and not is_named and "expire_at" not in given:
         return stored
-    if not (is_edit or request.metadata or given.keys() - {"mode"}):
-        return as_named(stored, "").replace(expire_at=None)  # A bare CID asks to keep the content.
-    if _is_named(request, stored):
-        return as_named(stored, "")
-    if not is_edit or _ends_before(request, stored):
+    if request.name in names:
+        own = as_named(stored, request.name)
+        return (
+            own.replace(expire_at=None) if is_bare else own
+        )  # A bare CID asks to keep the content.
+    if not is_edit and (is_named or is_bare):
+        return request
+    if not (is_named or (is_edit and not _ends_before(request, stored))):
         factors = tuple(given.get(f"replication_factor_{end}", 0) for end in ("min", "max"))
         raise _ambiguous(request, stored, factors)
-    return as_named(stored, "" if len(names_of(stored)) > 1 else stored.name)
-
-
-def _is_named(request: Pin, stored: Pin) -> bool:
-    return bool(request.name) or "" in names_of(stored)
+    return as_named(stored, request.name if is_named or len(names) > 1 else stored.name)
 
 
 def _ends_before(request: Pin, stored: Pin) -> bool:
@@ -113,12 +114,15 @@ def _ambiguous(request: Pin, stored: Pin, factors: tuple[object, ...]) -> NameRe
     if request.user_allocations:
         flags.append(f"--allocations={','.join(map(peer_text, request.user_allocations))}")
     flags += [f"--metadata={key}={value}" for key, value in (request.metadata or {}).items()]
-    edit = ["--keep-options", *[f"--name={stored.name}"] * bool(request.expire_at), *flags]
-    cid = stored.cid_text
+    names, cid = names_of(stored), stored.cid_text
+    # Only the user knows which of several names is meant, and a terminal shows an unprintable one escaped.
+    name = stored.name if len(names) == 1 and stored.name.isprintable() else "ITS_NAME"
+    edit = shlex.join(["--keep-options", f"--name={name}", *flags])
+    limit = " Its factors can only rise while it has several names." * (len(names) > 1)
     return NameRefused(
-        f"the CID is pinned as {quoted_names(names_of(stored))}, and this request has no name. "
-        f"To change that pin, run `echo {cid} | raft-node pin add {shlex.join(edit)} -`. To keep the "
-        f"content under a name of your own, run `raft-node pin add --name=NAME {shlex.join([*flags, cid])}`"
+        f"the CID is pinned as {quoted_names(names)}, and this request has no name. To change that pin, "
+        f"run `echo {cid} | raft-node pin add {edit} -`.{limit} To keep the content under a name of "
+        f"your own, run `raft-node pin add --name=NAME {shlex.join([*flags, cid])}`"
     )
 
 
@@ -142,9 +146,10 @@ def merged(
     written = [own]
     if listed is not None or has_record(request):
         given = names_of(request.replace(timestamp=listed and listed.timestamp), reached_ns)
-        written = [new for name in given.values() if (new := _from_list(name, names, own.date_s))]
+        written = [_from_list(name, names, own.date_s) for name in given.values()]
     for name in written:
-        names.pop(name.text, None)
+        if name is own or name[:3] != names.get(name.text, ())[:3]:
+            names.pop(name.text, None)  # The names are in the order of their last writes.
         names[name.text] = name
     if stored is None or len(names) <= 1:
         return with_names(request, names.values() or [own])
@@ -154,7 +159,7 @@ def merged(
         mode=deeper.mode, max_depth=deeper.max_depth, pin_update=None
     )
     # The pin must still fit into a line of a list, or its export could not be imported.
-    if (size := _json_bytes(shared)) > limits.MAX_PIN_JSON_BYTES and _json_bytes(stored) < size:
+    if (size := json_bytes(shared)) > limits.MAX_PIN_JSON_BYTES and json_bytes(stored) < size:
         raise NameRefused(
             f"with its {len(names)} names and its metadata, the pin would exceed "
             f"{limits.MAX_PIN_JSON_BYTES} bytes in JSON; give less metadata, or remove a name with "
@@ -163,25 +168,24 @@ def merged(
     return shared
 
 
-def _from_list(name: Name, stored: dict[str, Name], now_s: int) -> Name | None:
-    """Return ``name`` as a list writes it, or None if the ``stored`` name stays as it is."""
+def _from_list(name: Name, stored: dict[str, Name], now_s: int) -> Name:
+    """Return ``name`` with the date and the expiry that a list gives it."""
     if (old := stored.get(name.text)) is None:
         return name._replace(date_s=min(name.date_s or now_s, now_s))
     # An old export must not bring back an expiry that a later write has extended.
     if name.end_s == old.end_s or (name.end_s < old.end_s and 0 < name.date_s < old.date_s):
-        return None
+        return old._replace(metadata=name.metadata)
     return name._replace(date_s=now_s)
 
 
 def _with_needs_of(stored: Pin, request: Pin) -> Pin:
-    """Return ``request`` with the higher factors, and with the metadata and the origins that it lacks."""
+    """Return ``request`` with the higher factors, and with origins if only ``stored`` has any."""
     least, most = map(max, _factors_of(request), _factors_of(stored), strict=True)
     if request.is_everywhere or stored.is_everywhere:
         least, most, request = -1, -1, request.replace(allocations=())
     return request.replace(
         replication_factor_min=least,
         replication_factor_max=most,
-        metadata={**(stored.metadata or {}), **(request.metadata or {})} or request.metadata,
         origins=request.origins or stored.origins,
     )
 
@@ -190,5 +194,6 @@ def _factors_of(pin: Pin) -> tuple[int, int]:
     return pin.replication_factor_min, pin.replication_factor_max
 
 
-def _json_bytes(pin: Pin) -> int:
-    return len(json.dumps(pin.to_json()))
+def json_bytes(pin: Pin) -> int:
+    """Return the size of ``pin`` as a line of a list."""
+    return len(line_of(pin.to_json()))

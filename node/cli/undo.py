@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from node.api.pin_lists import line_of
 from node.api.pin_query import PinFields
 from node.cli.console import warn
 from node.cli.options import Options
@@ -58,9 +59,9 @@ def undo_commands(client: JSONClient, removed: Iterable[PinFields], options: Opt
         if len(first) <= MAX_COMMANDS and all(map(_can_be_copied, commands)):
             return commands
         with tempfile.NamedTemporaryFile(
-            "w", encoding="ascii", prefix="removed-pins-", suffix=".json", delete=False
+            prefix="removed-pins-", suffix=".json", delete=False
         ) as file:
-            file.writelines(f"{json.dumps(pin)}\n" for pin in chain(first, pins))
+            file.writelines(map(line_of, chain(first, pins)))
     except (NodeError, OSError, ValueError) as error:  # A full disk must not prevent a removal.
         warn(f"cannot prepare the undo of this removal: {error}")
         return []

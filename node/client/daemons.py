@@ -174,8 +174,8 @@ class Daemons:
         self._first = 0
         self._plain_until: dict[str, float] = {}
         """Until when each daemon that lacks ``KEEP_NAMES_PATH`` gets the plain routes."""
-        self._take_uploads: set[str] = set()
-        """The daemons that have shown that no upload weakens a pin there."""
+        self._protecting: set[str] = set()
+        """The daemons that have shown that they protect an earlier pin in each write."""
         self._is_closed = False
 
     @property
@@ -282,7 +282,7 @@ class Daemons:
 
         if not call.plain_path or now() >= self._plain_until.get(url, -math.inf):
             try:
-                if call.queue is Queue.UPLOAD and call.query.get(KEEP_NAMES) == "false":
+                if call.query.get(KEEP_NAMES) == "false":
                     await self._check_route(url, call, left_s, **turn)
                 async with ask(call) as items:
                     async for item in items:
@@ -291,7 +291,7 @@ class Daemons:
                 if not (call.plain_path and error.status == HTTPStatus.NOT_FOUND):
                     raise
                 self._plain_until[url] = now() + _PLAIN_ROUTE_S
-                self._take_uploads.discard(url)
+                self._protecting.discard(url)
                 if not getattr(call.body, "can_restart", True):
                     raise
             else:
@@ -302,25 +302,27 @@ class Daemons:
                 yield item
 
     async def _check_route(self, url: str, call: Call, left_s: float, **turn: bool) -> None:
-        """Raise ``Unsupported`` before an upload that the daemon cannot protect. A pipe is sent only once."""
-        if url in self._take_uploads:
+        """Raise ``Unsupported`` before a write that the daemon cannot protect. A pipe is sent only once."""
+        is_upload = call.queue is Queue.UPLOAD
+        # A daemon of 0.8 lets these shorten the life of their own name, or takes the edit for a new name.
+        risky = {"pin-update", KEEP_OPTIONS, *["expire-in"] * is_upload}.intersection(call.query)
+        if url in self._protecting or not (is_upload or risky):
             return
+        probe = Call("GET", f"{KEEP_NAMES_PATH}/add")
         left_s = min(left_s, limits.CLUSTER_CALL_S)
         try:
-            async with aclosing(
-                self._ask(url, Call("GET", call.path), _nothing, left_s, **turn)
-            ) as items:
+            async with aclosing(self._ask(url, probe, _nothing, left_s, **turn)) as items:
                 await anext(items, None)
         except ClusterError as error:
             if error.status != HTTPStatus.METHOD_NOT_ALLOWED:
                 raise
-            if "expire-in" in call.query:
+            if risky:
                 raise Unsupported(
-                    "the daemon runs release 0.8, where this expiry could end an earlier upload of the "
-                    "same name. Upgrade it, or accept that with --keep-names"
+                    f"the daemon runs release 0.8, where {min(risky)} can harm an earlier pin. Upgrade "
+                    "it, or accept that with --keep-names"
                 ) from None
         else:
-            self._take_uploads.add(url)
+            self._protecting.add(url)
 
     async def _ask[T](
         self,

@@ -22,9 +22,9 @@ from node.consensus.pin_writes import PinWriter
 from node.content.members.clocks import REUSE_S, Clocks
 from node.content.moves import Moves
 from node.content.placement.allocation import CannotAllocate, NotEnoughPeers
-from node.content.placement.pin_dates import date_of
+from node.content.placement.pin_dates import after_removal, date_of
 from node.content.placement.pin_placement import has_surplus
-from node.content.placement.replaced_pins import marked, unmarked
+from node.content.placement.replaced_pins import marked, unmarked, with_view
 from node.content.status.shards import UPLOAD_PAUSE_S, may_be_uploading, parts_of, root_of
 from node.escaping import quoted_names
 from node.ipfs.daemon import IPFSDaemon
@@ -220,11 +220,11 @@ class ClusterPins:
 
         def decide(stored: Pin | None) -> Pin:
             if stored:
-                return unmarked(stored)
+                return stored
             new = self.decided(pin, None, listed=listed)
             date_ns = date_of(new, None, listed, self._clocks.pin_clock())
             allocations = self._moves.allocate(new, None)
-            return unmarked(new).replace(allocations=allocations, timestamp=date_ns)
+            return new.replace(allocations=allocations, timestamp=date_ns)
 
         stored, new = await self._writer.change(pin.cid, decide, deadline)
         await (self.keep if new is stored else self.finish_write)(new, deadline)
@@ -249,7 +249,7 @@ class ClusterPins:
         model = await self._model(old, deadline)
         if pin.name or pin_names.other_names(model, model.name):
             model = pin_names.as_named(model, pin.name)
-        new = await self._update(model, pin, deadline, amend, link=self._link(model, old))
+        new = await self._update(model, old, pin, deadline, amend)
         await self.finish_write(new, deadline)
         return new
 
@@ -260,21 +260,16 @@ class ClusterPins:
             raise PinConflict("this pin type cannot be updated")  # the text of IPFS Cluster
         return model
 
-    def _link(self, model: Pin, old: bytes) -> bytes | None:
-        """Return the ``pin_update`` of a new version, with which Kubo pins it faster.
-
-        When a holder fails, Go's re-pinning replaces such a pin by a copy of ``old``, whose expiry may be an
-        earlier one by then. Go never re-pins a pin that is for all members.
-        """
-        return old if model.is_everywhere or not self.may_have_go_member() else None
-
     async def _update(
-        self, model: Pin, pin: Pin, deadline: float, amend: Amend | None, *, link: bytes | None
+        self, model: Pin, old: bytes, pin: Pin, deadline: float, amend: Amend | None = None
     ) -> Pin:
+        # When a holder fails, Go's re-pinning replaces a pin with ``pin_update`` by a copy of that older pin,
+        # to which any job may have given an expiry by then. Go never re-pins a pin that is for all members.
+        is_linked = model.is_everywhere or not self.may_have_go_member()
         model = pin_names.without_record(model)  # The record belongs to the old CID.
         updated = model.replace(
             cid=pin.cid,
-            pin_update=link,
+            pin_update=old if is_linked else None,
             name=pin.name or model.name,
             metadata=pin.metadata or model.metadata,
             expire_at=pin.expire_at or model.expire_at,
@@ -291,28 +286,29 @@ class ClusterPins:
 
         The new pin does not inherit the mode or the expiry of ``old``, because the pinning service
         shows neither to its clients. If the new CID is pinned already, it keeps its holders and its
-        replication factors. Only the ``name`` of ``old`` is replaced, and it goes at once if other names keep
-        the content. Without ``name``, an ``old`` pin with several names is refused. The result is the view of
+        replication factors. Only the ``name`` of ``old`` is replaced.
+        Without ``name``, an ``old`` pin with several names is refused. The result is the view of
         the new name.
         """
         deadline = self._begin_write(timeout_s)
         stored = await self._model(old, deadline)
         if name is None:
             self.check_one_name(stored)
-        retired = _view_to_remove(stored, stored.name if name is None else name, 0, None).name
+        retired = _view_to_remove(stored, stored.name if name is None else name, 0, None)
         model = (self.find(pin.cid) or stored).replace(
-            name=retired, type=pin.type, mode=pin.mode, max_depth=pin.max_depth, expire_at=None
+            name=retired.name,
+            metadata=retired.metadata,
+            type=pin.type,
+            mode=pin.mode,
+            max_depth=pin.max_depth,
+            expire_at=None,
         )
-        # The link finds the old pin again. That pin is hidden from now on, so it gets no new expiry.
-        is_lasting = not (stored.expire_at or pin_names.other_names(stored, retired))
-        link = old if is_lasting else self._link(model, old)
-        new = await self._update(model, pin, deadline, None, link=link)
+        new = await self._update(model, old, pin, deadline)
 
         def with_mark(stored: Pin | None) -> Pin | None:
-            if stored is None or retired not in pin_names.names_of(stored):
+            if stored is None or retired.name not in pin_names.names_of(stored):
                 return stored
-            alone = pin_names.without_expired(stored, self.reached_ns)
-            return self._without_name(stored, retired) or marked(alone, new.cid)
+            return with_view(stored, marked(pin_names.seen_as(stored, retired.name), new.cid))
 
         mark = None
         try:
@@ -325,7 +321,7 @@ class ClusterPins:
         finally:
             await self.keep(new, deadline)
         await self._consensus.until_applied(LogOp.pin(mark or new), deadline)
-        return pin_names.seen_as(new, pin.name or retired)
+        return pin_names.seen_as(new, pin.name or retired.name)
 
     async def unpin(
         self, cid: bytes, *, timeout_s: float, force: bool = False, waits: bool = True
@@ -417,17 +413,12 @@ class ClusterPins:
 
         def decide(stored: Pin | None) -> Pin | None:
             _view_to_remove(stored, name, reached_ns, listed)
-            return stored and self._without_name(stored, name)
+            return stored and after_removal(stored, name, reached_ns)
 
         stored, new = await self._writer.commit(cid, decide, deadline, may_overwrite=listed is None)
         view = _view_to_remove(stored, name, reached_ns, listed)
         await self._consensus.until_applied(LogOp.pin(new) if new else LogOp.unpin(view), deadline)
         return RemovedName(view, list(pin_names.names_of(new)) if new else [])
-
-    def _without_name(self, stored: Pin, name: str) -> Pin | None:
-        new = pin_names.without_name(stored, name, self.reached_ns)
-        now_ns = self._clocks.pin_clock()
-        return new and unmarked(new).replace(timestamp=date_of(new, stored, stored, now_ns))
 
     async def _unpin_rootless(self, part: Pin, deadline: float) -> None:
         await self._writer.sync(deadline)
@@ -477,7 +468,7 @@ class ClusterPins:
         def decide(stored: Pin | None) -> Pin:
             pin = self.decided(wanted, stored, amend, listed)
             _check_repin(stored, pin)
-            pin = unmarked(pin).replace(allocations=allocate(pin, stored))
+            pin = pin.replace(allocations=allocate(pin, stored))
             return pin.replace(timestamp=date_of(pin, stored, listed, clock()))
 
         # A lasting recursive pin on all members takes nothing away from the stored pin.
@@ -497,7 +488,7 @@ class ClusterPins:
         """Return the names and options that a write of ``wanted`` gives the pin. Raises ``PinConflict``."""
         try:
             living = stored and pin_names.without_expired(stored, self.reached_ns)
-            request = (amend or no_weaker)(wanted, living)
+            request = unmarked((amend or no_weaker)(wanted, living))
             if not (stored or pin_names.has_record(request)):
                 return request  # Most writes take this way, and need not read the clocks.
             return merged(request, stored, self._clocks.pin_clock(), self.reached_ns, listed)

@@ -4,7 +4,6 @@ IPFS Cluster ignores malformed options, such as an unknown mode. This parser ref
 differs from the request is worse than an error.
 """
 
-import json
 import re
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -14,8 +13,8 @@ from starlette.datastructures import QueryParams
 
 from keys.peer_id import PeerID
 from node import limits
-from node.api.pin_merging import as_given, edited, no_weaker
-from node.api.pin_names import NAMES_KEY, has_record, names_of, without_record
+from node.api.pin_merging import as_given, edited, json_bytes, no_weaker
+from node.api.pin_names import NAMES_KEY, has_record, names_of, with_metadata, without_record
 from node.api.pin_query import (
     KEEP_NAMES,
     KEEP_OPTIONS,
@@ -246,9 +245,9 @@ def with_given_options(
     changes = {name: value for name, value in given.items() if value != getattr(stored, name)}
     if "mode" in changes:
         changes["max_depth"] = pin.max_depth
-    if pin.metadata:
-        changes["metadata"] = {**(stored.metadata or {}), **pin.metadata}
     changed = stored.replace(**changes)
+    if pin.metadata:
+        changed = with_metadata(changed, pin.metadata)
     if changed == stored:
         return stored
     if stored.type != PinType.DATA:
@@ -299,7 +298,7 @@ def _accepted(pin: Pin) -> Pin:
     if problem or pin.replication_factor_max > _MAX_INT32:
         raise APIError(400, problem or f"replication factors are at most {_MAX_INT32}")
     if sum(_text_bytes(pin)) > _ALWAYS_FITS_BYTES or pin.origins:
-        line_bytes = len(json.dumps(pin_to_json(pin)))
+        line_bytes = json_bytes(pin)
         if line_bytes > limits.MAX_PIN_JSON_BYTES:
             most = limits.MAX_PIN_JSON_BYTES
             raise APIError(400, f"the pin has {line_bytes} bytes in JSON; the limit is {most}")

@@ -239,12 +239,13 @@ class PinLister:
         """Return those of ``hits`` whose current outcome is wanted."""
         shown = [hit for hit in hits if not successor_of(hit.pin)]
         infos = await call_each(partial(self._status, survey=survey, failures=failures), shown)
-        now_ns = wanted.search.now_ns if wanted.search else 0
+        search = wanted.search or PinSearch()
         found = [
             Listed(replace(info, pin=view), hit.created_ms)
             for hit, info in zip(shown, infos, strict=True)
             if info.pin.cid and outcome_of(info) in wanted.outcomes
-            for view in views(hit.pin, now_ns)
+            for view in views(hit.pin, search.now_ns)
+            if not successor_of(view) and search.metadata.items() <= (view.metadata or {}).items()
         ]
         before_ns = wanted.before_ns
         earlier = (each for each in found if before_ns is None or each.created_ns < before_ns)

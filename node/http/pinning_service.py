@@ -91,7 +91,7 @@ class _Handlers:
     async def _replace(self, request: Request) -> Response:
         old, name = await self._subject(request)
         pin = await self._read_pin(request)
-        self._check_not_replaced(old, but_by=pin.cid)  # A client may repeat its request.
+        self._check_not_replaced(old, name, but_by=pin.cid)  # A client may repeat its request.
         if pin.cid != old:
             new = await self._pins.replace(old, pin, timeout_s=self._timeout_s, name=name)
             return await self._accepted(new)
@@ -128,9 +128,14 @@ class _Handlers:
             raise NotPinned
         return cid, name
 
-    def _check_not_replaced(self, cid: bytes, *, but_by: bytes | None = None) -> None:
+    def _check_not_replaced(
+        self, cid: bytes, name: str | None, *, but_by: bytes | None = None
+    ) -> None:
         """Treat a replaced pin as deleted. It must stay in the pinset until its successor is stored."""
-        if (stored := self._pins.find(cid)) and successor_of(stored) not in {None, but_by}:
+        if (stored := self._pins.find(cid)) and successor_of(_view(stored, name)) not in {
+            None,
+            but_by,
+        }:
             raise NotPinned
 
     async def _read_pin(self, request: Request) -> Pin:
@@ -153,10 +158,9 @@ class _Handlers:
         cid, name = await self._subject(request)
         await self._sync_unless_pinned([cid])
         hit = await self._status.index.get(cid)
-        if hit is None or successor_of(hit.pin):
+        if hit is None or successor_of(shown := _view(hit.pin, name)):
             raise APIError(404, "pin is not part of the pinset")
         info = await self._status.status(cid)
-        shown = seen_as(hit.pin, hit.pin.name if name is None else name)
         return json_response(_to_json(Listed(replace(info, pin=shown), hit.created_ms)))
 
     async def _sync_unless_pinned(self, cids: Collection[bytes]) -> None:
@@ -166,7 +170,7 @@ class _Handlers:
 
     async def _remove(self, request: Request) -> Response:
         cid, name = await self._subject(request)
-        self._check_not_replaced(cid)
+        self._check_not_replaced(cid, name)
         if (pin := self._pins.find(cid)) is None or pin.pin_update:
             await self._remove_replaced_by(cid)
         if name is None:
@@ -196,6 +200,11 @@ class _Handlers:
         await self._sync_unless_pinned(wanted.cids)
         count, newest = await self._lister.newest(wanted)
         return json_response({"count": count, "results": [_to_json(each) for each in newest]})
+
+
+def _view(pin: Pin, name: str | None) -> Pin:
+    """Return the view for a request ID. A bare CID stands for the name that the pin shows."""
+    return seen_as(pin, pin.name if name is None else name)
 
 
 def _to_json(listed: Listed) -> JSONObject:

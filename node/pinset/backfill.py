@@ -39,7 +39,7 @@ from node.pinset.database import (
     storage_error,
     write_head,
 )
-from node.pinset.terms import NAME, metadata_prefix, terms_of
+from node.pinset.terms import metadata_prefix, terms_of
 from pinstate import pin_pb2
 from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.limits import MIB, RESERVED_DISK_BYTES
@@ -167,6 +167,7 @@ def index_all_names(database: Database, check: Callable[[], None]) -> None:
     """Add the entries that an earlier release left out for pins with names. Raises ``StorageError``.
 
     Release 0.7 lists each pin under one name, and 0.8 does so with a pin that has more than 16.
+    Neither lists the metadata that only the record has.
 
     Call this before the first write, because the writer takes a missing entry for damage. That write stores
     the new head. ``check`` is as in :func:`index_steps`.
@@ -186,7 +187,7 @@ def index_all_names(database: Database, check: Callable[[], None]) -> None:
         for cid, created_ms, crc, value in rows:
             check()
             terms = terms_of(pin_pb2.Pin.FromString(database.checked(cid, crc, value)))
-            entries = [(term, created_ms) for term in terms if term.startswith(NAME)]
+            entries = [(term, created_ms) for term in terms]
             execute_rows(connection, "INSERT OR IGNORE INTO terms {}", entries)
     database.head = structs.replace(database.head, lists_every_name=True)
 

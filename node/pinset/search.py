@@ -4,7 +4,7 @@ from collections.abc import AsyncGenerator, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
 
-from node.api.pin_names import has_record, names_of, view_of
+from node.api.pin_names import has_record, names_of, view_of, views
 from node.pinset.holders import is_holder
 from pinstate.pin import Pin, PinType
 
@@ -51,7 +51,7 @@ class PinSearch:
 
         A search by name finds the view of the latest name that fits. With a prefix it finds one view for
         each :func:`name_key`, because each has its own place in the results. It then finds only those
-        with the given ``keys``.
+        with the given ``keys``. A search by metadata finds a view, too, if only one name fits.
         """
 
         def key_of(text: str) -> bytes | None:
@@ -61,6 +61,10 @@ class PinSearch:
             key = name_key(text)
             return key if keys is None or key in keys else None
 
+        if self.metadata and not self.is_by_name and has_record(hit.pin):
+            seen = (Hit(view, hit.created_ms) for view in views(hit.pin, self.now_ns))
+            fitting = list(filter(self._admits, seen))
+            return [hit] if fitting[1:] else fitting
         if not (self.is_by_name and has_record(hit.pin)):
             return [hit] if key_of(hit.pin.name) is not None and self._admits(hit) else []
         found: dict[bytes, Hit] = {}

@@ -2,6 +2,7 @@
 
 from functools import lru_cache
 from hashlib import blake2b
+from itertools import starmap
 from typing import Final
 
 from node.api.pin_names import NAMES_KEY, parse_record
@@ -39,8 +40,12 @@ def terms_of(message: pin_pb2.Pin) -> list[bytes]:
         terms.append(metadata_term(item.key, item.value))
         # ``options`` has no CID, so a record that belongs to another pin is indexed too. Searches skip it.
         if item.key == NAMES_KEY and (record := parse_record(item.value)):
-            keys = {name_key(each.text) for each in record.names} - {name_key(name), b""}
+            keys = {name_key(text) for text, _, _ in record.names} - {name_key(name), b""}
             terms += [NAME + key for key in keys]
+            # The pin shows only one value of each key, and another name may have another value.
+            items = {item for own in (record.metadata or {}).values() for item in own.items()}
+            items -= {(each.key, each.value) for each in options.sorted_metadata}
+            terms += starmap(metadata_term, items)
     if expire_at_s := options.expire_at:
         terms.append(expiry_term(expire_at_s))
     if message.type != _DATA:

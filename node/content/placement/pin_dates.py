@@ -5,7 +5,7 @@ Invariants:
 
 1. One timestamp stands for one mode. A holder reports only the timestamp and the allocations
    (``copy_rules``), so its direct copy would otherwise count for a recursive pin.
-2. A new expiry renews the timestamp. ``check --merge`` could otherwise bring back the earlier expiry.
+2. A name's new expiry renews the timestamp. ``check --merge`` could otherwise bring back the earlier one.
 3. A named holder renews the timestamp. A former holder would otherwise take the write for a repair, and
    might take the pin back (``absences``). The ``allocations`` of an export name nobody. Its import would
    otherwise turn each old version that has moved since into the newest one.
@@ -31,7 +31,7 @@ no priority (``scheduler``), its missing copies count at once (``tally``), a new
 the timestamps of sharded pins, which no list can write. A list removes the mark of ``replaced_pins``.
 """
 
-from node.api.pin_names import has_record, names_of, seen_as
+from node.api.pin_names import has_record, names_of, seen_as, without_name
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
 
@@ -58,6 +58,14 @@ def date_of(new: Pin, stored: Pin | None, listed: Pin | None, now_ns: int) -> in
     if has_record(new):
         is_same &= all(n.date_s * NANOSECONDS_PER_S <= date_ns for n in names_of(new).values())
     return date_ns if is_same and not is_moved and date_ns >= NANOSECONDS_PER_S else now_ns
+
+
+def after_removal(stored: Pin, name: str, reached_ns: int) -> Pin | None:
+    """Return the result of ``without_name`` with its timestamp. No other name gets a new date."""
+    new = without_name(stored, name, reached_ns)
+    if new is None or has_record(new):
+        return new
+    return new.replace(timestamp=seen_as(stored, new.name).timestamp)
 
 
 def _expiry_s(pin: Pin) -> int:

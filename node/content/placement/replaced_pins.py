@@ -1,13 +1,15 @@
-"""Marks a pin that is to be removed when its successor is stored and verified.
+"""Marks a name that is to be removed when its successor is stored and verified.
 
-The mark is metadata, so it survives restarts, and a user's later write of the pin removes it. It names
-the pin's own CID and time, because a Go peer can give a pin the metadata of another one.
+The mark is metadata of that name, so it survives restarts, and a user's later write of the name removes it.
+It has the pin's own CID and the name's date, because a Go peer can give a pin the metadata of another one.
+
+Except for :func:`replaced_views` and :func:`with_view`, the functions take a pin with one name, or a view.
 """
 
 from collections.abc import Callable
 from typing import Final
 
-from node.api.pin_names import other_names
+from node.api.pin_names import has_record, names_of, other_names, shown_name, views, with_record
 from pinstate.cid import cid_text, parse_cid
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 
@@ -45,6 +47,22 @@ def successor_of(pin: Pin) -> bytes | None:
         return parse_cid(mark.removeprefix(_subject(pin)))
     except ValueError:
         return None
+
+
+def replaced_views(pin: Pin) -> list[tuple[Pin, bytes]]:
+    """Return the view and the successor of each name of ``pin`` that has the mark."""
+    if not pin.metadata or MARK_KEY not in pin.metadata:
+        return []
+    if cid := successor_of(pin):
+        return [(pin, cid)]
+    return [(view, cid) for view in views(pin) if (cid := successor_of(view))]
+
+
+def with_view(pin: Pin, view: Pin) -> Pin:
+    """Return ``pin`` after one of its views has got or lost the mark."""
+    if not has_record(pin):
+        return view
+    return with_record(pin, (names_of(pin) | {view.name: shown_name(view)}).values())
 
 
 def predecessor_of(pin: Pin, find: Callable[[bytes], Pin | None]) -> Pin | None:

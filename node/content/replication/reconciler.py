@@ -16,6 +16,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.api.pin_names import names_of
 from node.consensus import Consensus
 from node.content.members.holders import Holders
 from node.content.members.member_trackers import MemberTrackers
@@ -23,8 +24,15 @@ from node.content.members.receivers import Receivers
 from node.content.members.stored_sizes import StoredSizes
 from node.content.moves import Moves
 from node.content.placement.copy_rules import needed_to_be_safe
+from node.content.placement.pin_dates import after_removal
 from node.content.placement.planner import Candidates, Goal, Plan, plan
-from node.content.placement.replaced_pins import marked, predecessor_of, successor_of, unmarked
+from node.content.placement.replaced_pins import (
+    marked,
+    predecessor_of,
+    replaced_views,
+    unmarked,
+    with_view,
+)
 from node.content.replication.budget import Budget
 from node.content.replication.known_copies import KnownCopies
 from node.content.status.surveyor import Surveyor
@@ -168,26 +176,30 @@ class Reconciler:
     async def _remove_replaced(
         self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
     ) -> bool:
-        changes: list[tuple[Pin, Pin | None]] = []
-        pairs: list[tuple[Pin, Pin]] = []
+        """Remove the replaced names whose successors are safe, at most one of each pin."""
+        changes: dict[bytes, tuple[Pin, Pin | None]] = {}
+        waiting: list[tuple[Pin, Pin, Pin]] = []
         for pin in pins:
-            if cid := successor_of(pin):
+            for view, cid in replaced_views(pin):
                 if (new := state.get(cid)) is None:
-                    changes.append((pin, unmarked(pin)))
-                elif not successor_of(new):  # Two pins that replace each other must not both go.
-                    pairs.append((pin, new))
-        successors = {new.cid: new for _, new in pairs}
-        latest = {
-            new.cid: began[old.cid] for old, new in sorted(pairs, key=lambda p: began[p[0].cid])
-        }
+                    changes[pin.cid] = pin, with_view(pin, unmarked(view))
+                # Two pins that replace each other must not both go.
+                elif len(replaced_views(new)) < len(names_of(new)):
+                    waiting.append((pin, view, new))
+        waiting.sort(key=lambda each: began[each[0].cid])
+        successors = {new.cid: new for _, _, new in waiting}
+        latest = {new.cid: began[old.cid] for old, _, new in waiting}
         verified = await self._holders.verified(list(successors.values()), latest)
-        copies = await self._holders.confirmed([old for old, new in pairs if new.is_everywhere])
-        for old, new in pairs:
+        olds = {old.cid: old for old, _, new in waiting if new.is_everywhere}
+        copies = await self._holders.confirmed(list(olds.values()))
+        for old, view, new in waiting:
             if len(verified[new.cid]) >= needed_to_be_safe(new, len(copies.get(old.cid, ()))):
                 # An earlier version that waits for ``old`` must first wait for ``new`` instead.
-                earlier = predecessor_of(old, state.get)
-                changes.append((earlier, marked(earlier, new.cid)) if earlier else (old, None))
-        return any(await self._moves.commit(changes))
+                if earlier := predecessor_of(old, state.get):
+                    changes[earlier.cid] = earlier, marked(earlier, new.cid)
+                else:
+                    changes[old.cid] = old, after_removal(old, view.name, 0)
+        return any(await self._moves.commit(list(changes.values())))
 
 
 def results_of(plans: Sequence[Plan], applied: Applied) -> list[str]:

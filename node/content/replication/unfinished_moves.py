@@ -20,7 +20,7 @@ from node.content.cluster_pins import ClusterPins
 from node.content.moves import rest
 from node.content.placement.allocation import nearest_peers
 from node.content.placement.pin_placement import has_surplus, placement_in
-from node.content.placement.replaced_pins import may_be_marked, successor_of
+from node.content.placement.replaced_pins import may_be_marked, replaced_views
 from node.content.replication.reconciler import Reconciler
 from node.pinset.stored_state import look_up, pages_of
 from node.work.backoff import Backoff
@@ -164,4 +164,4 @@ class UnfinishedMoves:
 
 
 def _is_open(pin: Pin) -> bool:
-    return has_surplus(pin) or successor_of(pin) is not None
+    return has_surplus(pin) or bool(replaced_views(pin))

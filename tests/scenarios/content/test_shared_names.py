@@ -1,5 +1,6 @@
 """Several jobs add, prune and expire the same content through different members."""
 
+import json
 import math
 from dataclasses import dataclass, field
 from random import Random
@@ -161,6 +162,51 @@ async def test_holders_that_another_name_needs_get_the_blocks_before_the_commit(
             await first.backend.consensus.raft.changed()
 
         assert [True] * 3 == list(map(file.is_on, cluster.machines))
+
+
+async def replace_with_missing_content(machine, old: File, new: File) -> str:
+    """Return the ID of the replaced request."""
+    site = {"cid": old.text, "name": "site"}
+    [added] = (
+        await machine.request("POST /pins", json.dumps(site).encode(), api="pinning")
+    ).objects
+    body = json.dumps(site | {"cid": new.text}).encode()
+    reply = await machine.request(f"POST /pins/{added['requestid']}", body, api="pinning")
+    assert reply.is_success, reply
+    return added["requestid"]
+
+
+@scenario(size=2)
+async def test_replaced_name_keeps_its_content_although_the_other_name_expires(cluster):
+    first, old, new = cluster.machines[0], File("old"), File("new")
+    await first.request("POST /add?name=other&expire-in=20s", multipart(data_of(old)))
+    await replace_with_missing_content(first, old, new)
+
+    await trio.sleep(600)
+    assert all(old.cid in machine.kubo.pins for machine in cluster.machines)
+
+    await first.request("POST /add?name=site", multipart(data_of(new)))
+    await trio.sleep(900)
+    assert first.backend.pins.find(old.cid) is None
+
+
+@pytest.mark.parametrize("route", ["/pins/{}?name=other", "/pins?name=other&keep-dates=true"])
+@scenario(size=2)
+async def test_replaced_request_stays_hidden_and_goes_although_another_job_pins_its_content(
+    cluster, route
+):
+    first, old, new = cluster.machines[0], File("old"), File("new")
+    await first.request("POST /add?name=site", multipart(data_of(old)))
+    replaced = await replace_with_missing_content(first, old, new)
+
+    await first.request(f"POST {route.format(old.text)}", line_of({"cid": old.text}))
+    assert 404 == (await first.request(f"GET /pins/{replaced}", api="pinning")).status
+    listed = await first.request(f"GET /pins?cid={old.text}", api="pinning")
+    assert ["other"] == [each["pin"]["name"] for each in listed.objects[0]["results"]]
+
+    await first.request("POST /add?name=site", multipart(data_of(new)))
+    await trio.sleep(900)
+    assert ["other"] == list(names_of(first.backend.pins.find(old.cid)))
 
 
 @pytest.mark.parametrize("size", [2, 3])

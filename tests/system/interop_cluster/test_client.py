@@ -88,7 +88,10 @@ def _change_many_pins(client: ClusterClient, member: Daemon) -> None:
     added = [outcome.outcome for outcome in client.pin_many(items, name="common")]
     names = ["own", "common"]
     member.wait_until(lambda _: names == [client.get(pin.cid_text).name for pin in pins])
-    removed = [outcome.outcome for outcome in client.unpin_many(pins)]
+    named = [pin.replace(name=name) for pin, name in zip(pins, names, strict=True)]
+    removed = [outcome.outcome for outcome in client.unpin_many(named)]
+    if not member.is_go:  # The pins have kept the empty name of their uploads.
+        assert all(outcome.is_done for outcome in client.unpin_many(pins))
     member.wait_until(lambda _: not any(client.get(pin.cid_text) for pin in pins))
 
     assert (["done", "not-done", "done"], ["done", "done"]) == (added, removed)

@@ -64,6 +64,9 @@ def test_ctl_prints_what_the_transcript_shows(
 ) -> None:
     """The peer with the lowest ID is asked. ``--rewrite`` writes down what it answers."""
     written = path.read_text()
+    if not cluster.members[0].is_go and any(member.is_go for member in cluster.members):
+        # divergences.md has the reason: "`pin update` of a pin with holders, beside a Go member".
+        written = written.replace('"pin_update": "CID1"', '"pin_update": null')
     played = replayed(written, cluster, names)
     if os.environ.get("INTEROP_REWRITE"):
         path.write_text(played)

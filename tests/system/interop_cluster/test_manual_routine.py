@@ -48,7 +48,7 @@ def test_mistaken_removal_is_undone_and_a_list_keeps_options(
         cluster.wait_until(lambda: second.holds(cid), "the pin is back")
         before = first.get("/allocations")
 
-        run(first, "pin", "import", "-", stdin="\n".join(files.texts))
+        run(first, "pin", "import", "-", stdin="".join(f"{each} kept\n" for each in files.texts))
 
         assert before == first.get("/allocations")
         assert "kept" == stored_pin(first, cid)["name"]
@@ -61,9 +61,10 @@ def test_new_version_gets_the_options_of_the_old_one_which_gets_an_expiry(cluste
     with sole_copies(cluster) as files:
         old, new = files.add(second), files.add(second)
         run(first, "pin", "add", "--keep-options", "--name", "site", old)
+        run(first, "pin", "rm", "--name", "kept", old)
 
         run(first, "pin", "update", "--wait", old, new)
-        run(first, "pin", "add", "--keep-options", "--expire-in", "30d", old)
+        run(first, "pin", "add", "--keep-options", "--name", "site", "--expire-in", "30d", old)
 
         old_pin, new_pin = stored_pin(first, old), stored_pin(first, new)
         assert "site" == old_pin["name"] == new_pin["name"]

@@ -207,7 +207,7 @@ _EDITS = {
     # docs/internals/divergences.md lists these differences.
     "no metadata": ("--name a -r 2", {"metadata": {"k": "v"}}),
     "another name": ("--name b -r 2 --metadata k=v", {"names": ["a", "b"]}),
-    "no name": ("-r 2 --metadata k=v", {"name": "a", "names": ["a", ""]}),
+    "no name": ("-r 2 --metadata k=v", {"names": ["a", ""]}),
 }
 
 

@@ -17,12 +17,11 @@ from node.api.pin_names import (
     names_of,
     views,
     without_expired,
-    without_name,
     without_record,
 )
 from node.config.settings import ReplicationFactors
 from node.content.cluster_pins import ClusterPins, PinConflict
-from node.content.placement.pin_dates import date_of
+from node.content.placement.pin_dates import after_removal, date_of
 from node.http.pin_options import amend_of, pin_of_json, pin_options, with_given_options
 from pinstate.cid import raw_sha256_cid
 from pinstate.origins import parse_origin
@@ -62,8 +61,8 @@ def dated(new, stored, listed, now_s) -> Pin:
 
 
 def removed(stored, name, now_s) -> Pin | None:
-    rest = without_name(stored, name, now_s * S)
-    return rest and dated(rest, stored, stored, now_s)
+    rest = after_removal(stored, name, now_s * S)
+    return rest and decode_pin(encode_pin(rest), rest.cid)
 
 
 def named(*requests: Pin) -> Pin:
@@ -75,7 +74,7 @@ def named(*requests: Pin) -> Pin:
 
 
 def times(pin, now_s=0) -> dict[str, tuple[int, int]]:
-    return {text: name[1:] for text, name in names_of(pin, now_s * S).items()}
+    return {text: name[1:3] for text, name in names_of(pin, now_s * S).items()}
 
 
 def copies(factor: int) -> float:
@@ -175,7 +174,7 @@ def check_any_writes(steps) -> None:
         else:
             new = sent(step, stored, now_s)
             model[name] = after(step, model, now_s)
-            check_options(step, new, stored, is_shared=len(model) > 1)
+            check_options(step, new, stored, now_s, is_shared=len(model) > 1)
             stored = new
         assert (model, len(model) > 1) == (ends(stored) if stored else {}, has_record(stored))
         if stored:  # The pin shows a name with that name's own expiry, and no name lives longer.
@@ -187,17 +186,20 @@ def ends(pin) -> dict[str, tuple[int, float]]:
     return {text: (name.date_s, name.end_s) for text, name in names_of(pin).items()}
 
 
-def check_options(step, new: Pin, old: Pin | None, *, is_shared: bool) -> None:
-    given, metadata = step["factors"], without_record(new).metadata or {}
-    assert step["metadata"].items() <= metadata.items()
+def check_options(step, new: Pin, old: Pin | None, now_s, *, is_shared: bool) -> None:
+    given, own, names = step["factors"], step["name"], names_of(old, now_s * S) if old else {}
+    metadata = {text: name.metadata for text, name in names.items()}
+    earlier = metadata.get(own, {})
+    is_merged = step["kind"] in {"upload", "line"}
+    metadata[own] = {**earlier, **step["metadata"]} if is_merged else step["metadata"] or earlier
+    assert metadata == {text: name.metadata for text, name in names_of(new).items()}
+    assert set().union(*metadata.values()) == set(without_record(new).metadata or ())
     assert not (any(given) and is_lower(factors_of(new), given))
     may_weaken = not is_shared and step["kind"] != "upload"
     if any(given) and (may_weaken or old is None):
         assert given == factors_of(new)
     elif old:
         assert not is_lower(factors_of(new), factors_of(old))
-    if old and not (may_weaken and step["metadata"]):
-        assert set(without_record(old).metadata or ()) <= set(metadata)
 
 
 @settings(max_examples=40)
@@ -220,6 +222,17 @@ def test_record_has_the_documented_form() -> None:
     assert {NAMES_KEY: expected} == {key: json.loads(text) for key, text in pin.metadata.items()}
 
 
+def test_record_tells_whose_metadata_it_is_and_a_removed_name_takes_its_own_along() -> None:
+    pin = named(
+        request("a", metadata={"job": "A"}), request("b"), request("c", metadata={"job": "C"})
+    )
+
+    assert {"a": {"job": "A"}, "c": {"job": "C"}} == json.loads(pin.metadata[NAMES_KEY])["metadata"]
+    assert ["A", None, "C"] == [view.metadata.get("job") for view in views(pin)]
+    assert ("C", "A") == (pin.metadata["job"], removed(pin, "c", 9).metadata["job"])
+    assert not removed(removed(pin, "c", 9), "a", 9).metadata
+
+
 def test_name_expires_only_by_the_time_that_the_voters_have_reached() -> None:
     stored = named(request("short", 50))
 
@@ -233,12 +246,15 @@ def test_write_that_has_expired_on_its_way_is_stored_for_the_expiry_to_remove() 
     assert 5 * S == write(line, named(request("gone", 3)), 9, listed=line).expire_at
 
 
-def test_pin_takes_a_thousand_names_of_20_bytes_and_refuses_beyond_56_kib() -> None:
-    now_s, texts = 1_800_000_000, [f"{n:020}" for n in range(1300)]
+@pytest.mark.parametrize("start", ["a" * 16, "я" * 8])
+def test_pin_takes_a_thousand_names_of_20_bytes_and_refuses_beyond_56_kib(start) -> None:
+    now_s, texts = 1_800_000_000, [f"{start}{n:04}" for n in range(1300)]
     record = {"cid": request("").cid_text, "names": [[text, now_s, now_s + 9] for text in texts]}
 
     def stored(count: int) -> Pin:
-        text = json.dumps(record | {"names": record["names"][:count]}, separators=(",", ":"))
+        text = json.dumps(
+            record | {"names": record["names"][:count]}, separators=(",", ":"), ensure_ascii=False
+        )
         return request(texts[0], now_s + 9, metadata={NAMES_KEY: text})
 
     assert texts[:1000] == list(names_of(write(request(texts[999], now_s + 9), stored(999), now_s)))

@@ -58,9 +58,7 @@ def test_removal_of_a_name_needs_cids_and_takes_no_force(ask, daemon, words) -> 
     ("line", "route"),
     [
         ("add file", f"POST {KEEP}/add"),
-        ("add --keep-options file", f"POST {KEEP}/add"),
         (f"pin add --ns {CID}", f"POST {KEEP}/pins/{CID}"),
-        (f"pin update --ns {CID} {CID}", f"POST {KEEP}/pins/{CID}"),
         ("pin add -", f"POST {KEEP}/pins"),
         ("pin import -", f"POST {KEEP}/pins"),
     ],
@@ -71,6 +69,23 @@ def test_write_without_a_flag_takes_the_route_on_which_0_8_keeps_names(ask, daem
     daemon.answers[route] = ndjson([answer] if line.startswith("add") else answer)
 
     assert (0, [route]) == (ask(line).code, changes(daemon))
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "add --expire-in 1h file",
+        "add --keep-options file",
+        f"pin update {CID} {CID}",
+        "pin add --keep-options -",
+    ],
+)
+def test_write_that_0_8_could_misread_needs_the_flag_there(ask, daemon, line):
+    daemon.answers[f"GET {KEEP}/add"] = Answer(b'{"message": "", "outcome": "not-done"}', 405)
+
+    ran = ask(line)
+
+    assert (1, True, []) == (ran.code, "release 0.8" in ran.err, changes(daemon))
 
 
 def test_upload_tells_of_the_other_names_and_of_what_the_pin_keeps(ask, daemon) -> None:

@@ -13,7 +13,7 @@ from node.api.pin_lists import removal_of
 from node.api.pin_merging import merged
 from node.api.pin_names import NAMES_KEY, names_of, views, without_record
 from node.content.cluster_pins import PinConflict
-from node.content.placement.replaced_pins import marked, successor_of
+from node.content.placement.replaced_pins import marked, replaced_views, successor_of
 from node.http.pinning_service import build_pinning_service
 from node.http.rest.app import build_app
 from node.pinset.pin_clock import PinClock
@@ -63,7 +63,7 @@ def serving(tmp_path):
 
         def names(cid: bytes = CID) -> dict[str, tuple[int, int]] | None:
             pin = consensus.pins.get(cid)
-            return pin and {text: name[1:] for text, name in names_of(pin).items()}
+            return pin and {text: name[1:3] for text, name in names_of(pin).items()}
 
         async with (
             client_of(build_app(backend)) as rest,
@@ -148,7 +148,7 @@ async def test_request_that_may_be_an_edit_or_a_second_job_is_refused_with_both_
         [answer] = await send(peer, "POST", target, {"cid": TEXT})
 
         edit, job = map(shlex.split, (answer.get("error") or answer["message"]).split("`")[1::2])
-        name = ["--name=monthly"] * ("--expire-in=9s" in flags)
+        name = ["--name=ITS_NAME" if stored is TWO else "--name=monthly"]
         pin_add = ["raft-node", "pin", "add"]
         assert ["echo", TEXT, "|", *pin_add, "--keep-options", *name, *flags, "-"] == edit
         assert [*pin_add, "--name=NAME", *flags, TEXT] == job
@@ -521,8 +521,8 @@ async def test_deleted_request_takes_only_its_name_even_if_it_is_repeated(
 @pytest.mark.parametrize(
     ("body", "old", "new"),
     [
-        ({"cid": cid_text(NEXT)}, ["b"], ["a"]),
-        ({"cid": cid_text(NEXT), "name": "c"}, ["b"], ["c"]),
+        ({"cid": cid_text(NEXT)}, ["a", "b"], ["a"]),
+        ({"cid": cid_text(NEXT), "name": "c"}, ["a", "b"], ["c"]),
         ({"cid": TEXT, "name": "c"}, ["b", "c"], []),
         ({"cid": TEXT}, ["b", "a"], []),
     ],
@@ -534,9 +534,52 @@ async def test_replaced_request_touches_only_its_name(autojump_clock, serving, b
         answer = (await peer.service.post(f"/pins/{first}", json=body)).json()
 
         assert (old, new) == (list(peer.names()), list(peer.names(NEXT) or ()))
-        assert successor_of(peer.pins.find(CID)) is None
+        replaced = [view.name for view, _ in replaced_views(peer.pins.find(CID))]
+        assert ["a"] * bool(new) == replaced
         found = (await peer.service.get(f"/pins/{answer['requestid']}")).json()
         assert {"name": "a"} | body == answer["pin"] == found["pin"]
+
+
+@pytest.mark.parametrize("theirs", [{}, {"app": "B"}])
+async def test_search_by_metadata_finds_only_the_names_that_have_it(
+    autojump_clock, serving, theirs
+):
+    async with serving() as peer:
+        for name, meta in ("a", {"app": "A"}), ("b", theirs):
+            await peer.service.post("/pins", json={"cid": TEXT, "name": name, "meta": meta})
+        query = {"meta": '{"app": "A"}', "status": "queued,pinning,pinned,failed"}
+
+        [found] = (await peer.service.get("/pins", params=query)).json()["results"]
+        [hit] = (await peer.rest.get("/raft/search?meta-app=A")).json()["hits"]
+        await peer.service.delete(f"/pins/{found['requestid']}")
+
+        assert ("a", "a", ["b"]) == (found["pin"]["name"], hit["pin"]["name"], list(peer.names()))
+        assert [] == (await peer.rest.get("/raft/search?meta-app=A")).json()["hits"]
+
+
+@pytest.mark.parametrize("line", [{"cid": TEXT}, {"cid": TEXT, "name": "b"}])
+async def test_new_name_in_a_list_gets_the_defaults_and_not_the_options_of_another_job(
+    autojump_clock, serving, line
+) -> None:
+    async with serving() as peer:
+        await send(peer, "POST", f"/pins/{TEXT}?name=a&mode=direct&replication=1&meta-job=A")
+
+        await send(peer, "POST", "/pins?keep-dates=true", line)
+
+        pin = peer.pins.find(CID)
+        assert (PinMode.RECURSIVE, True) == (pin.mode, pin.is_everywhere)
+        assert {} == names_of(pin)[line.get("name", "")].metadata
+
+
+async def test_rename_of_the_manual_changes_only_the_name(autojump_clock, serving) -> None:
+    async with serving() as peer:
+        await send(peer, "POST", f"/pins/{TEXT}?name=old&mode=direct&replication=1&meta-job=A")
+        before = peer.pins.find(CID)
+
+        await send(peer, "POST", f"/raft/keep-options/pins/{TEXT}?name=new")
+        await send(peer, "DELETE", f"{KEEP}/pins/{TEXT}?name=old")
+
+        assert before.replace(name="new") == peer.pins.find(CID)
 
 
 async def test_pages_of_the_pinning_service_list_each_name_once(autojump_clock, serving) -> None:
@@ -570,7 +613,11 @@ async def test_name_that_comes_during_a_replacement_keeps_the_old_pin_for_itself
         nursery.start_soon(add_name)
         await peer.pins.replace(CID, Pin.of(NEXT), timeout_s=5)
 
-        assert (DAILY, None) == (peer.names(), successor_of(peer.pins.find(CID)))
+        pin = peer.pins.find(CID)
+        assert (["monthly"], None) == (
+            [view.name for view, _ in replaced_views(pin)],
+            successor_of(pin),
+        )
         peer.consensus.pins = PinState([TWO])
         with pytest.raises(PinConflict, match='"monthly", "daily"'):
             await peer.pins.replace(CID, Pin.of(NEXT), timeout_s=5)

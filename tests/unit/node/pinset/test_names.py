@@ -154,3 +154,12 @@ async def test_start_indexes_the_names_that_an_earlier_release_stored_without_a_
 
     with closing(Database(next(tmp_path.glob("*.sqlite")))) as database:
         assert database.head.lists_every_name
+
+
+async def test_index_finds_the_metadata_of_a_name_although_the_pin_shows_another_value(tmp_path):
+    first, second = (Pin.of(CIDS[0], name=job, metadata={"job": job}) for job in "AB")
+    with closing(Pinset(tmp_path, [merged(second, first, S, 0)])) as pinset:
+        for job in "AB":
+            pages = [page async for page in pinset.index.find(PinSearch(metadata={"job": job}))]
+
+            assert [[job]] == [[hit.pin.name for hit in page] for page in pages]
