@@ -103,11 +103,12 @@ class OptionChanges:
         if not (self._reports and stored):
             return {**shown}
         others = pin_names.other_names(written, own)
-        if others or pin_names.has_record(stored):  # The expiry of another name was not replaced.
+        if others or pin_names.has_record(stored):  # No option of another name was replaced.
             is_new = own not in pin_names.names_of(stored)
             written = pin_names.as_named(written, own)
             stored = pin_names.as_named(stored, own)
-            stored = stored.replace(expire_at=written.expire_at) if is_new else stored
+            if is_new:
+                stored = stored.replace(expire_at=written.expire_at, metadata=written.metadata)
         changes = changed_options(stored, written)
         changes.pop("shard_size", None)  # Go sets it in each upload, although only shards use it.
         replaced = {name: {"old": old, "new": new} for name, (old, new) in changes.items()}

@@ -229,11 +229,14 @@ async def test_report_names_the_other_names_and_only_the_own_expiry(
     autojump_clock, serving
 ) -> None:
     async with serving(TWO) as peer:
-        path = f"/pins/{TEXT}?show-replaced=true&expire-in=1h&name="
+        path = f"/pins/{TEXT}?show-replaced=true&expire-in=1h&meta-a=1&name="
         [new], [again] = [await send(peer, "POST", path + name) for name in ("b", "daily")]
 
     assert ({}, ["monthly", "daily"]) == (new["replaced"], new["other_names"])
-    assert (["expire_at"], ["monthly", "b"]) == (list(again["replaced"]), again["other_names"])
+    assert (["expire_at", "metadata"], ["monthly", "b"]) == (
+        list(again["replaced"]),
+        again["other_names"],
+    )
 
 
 @pytest.mark.parametrize("more", [{}, {"is_exact": True}], ids=["repair", "merge"])
