@@ -318,8 +318,7 @@ class Daemons:
                 raise
             if risky:
                 raise Unsupported(
-                    f"the daemon runs release 0.8, where {min(risky)} can harm an earlier pin. Upgrade "
-                    "it, or accept that with --keep-names"
+                    f"the daemon runs release 0.8, where {min(risky)} can harm an earlier pin. Upgrade it"
                 ) from None
         else:
             self._protecting.add(url)

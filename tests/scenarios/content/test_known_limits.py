@@ -16,6 +16,7 @@ from tests.simulation.content.cluster import Cluster
 from tests.simulation.content.copies import EVIDENCE_S
 from tests.simulation.content.known_limits import GO_RETURNS, OLD_FOLDERS, ONE_CLOCK
 from tests.simulation.content.machine import Machine
+from tests.simulation.content.pinset import label_of
 from tests.simulation.content.stage import File, pin, scenario
 from tests.simulation.content.users import Users
 from tests.support.node.fake_floodsub import wall_clock
@@ -38,7 +39,7 @@ async def _store(holder: Machine, options: str = "") -> File:
 
 async def _pin_for_an_hour(cluster: Cluster) -> File:
     write = cluster.pinset.expect(File("only").cid)
-    return await _store(cluster.machines[0], f"expire-in=1h&name={write.name}")
+    return await _store(cluster.machines[0], f"expire-in=1h&{write.query}")
 
 
 async def _agree_on_a_late_time() -> None:
@@ -155,15 +156,15 @@ async def _upload(asked: Machine, file: File) -> None:
     options = {"replication-min": 1, "replication-max": 1, "user-allocations": asked.peer}
     with (
         patch.object(asked.cluster, "any_python", return_value=asked),
-        patch.object(users, "_options", lambda write: options | {"name": write.name}),
+        patch.object(users, "_options", lambda write: options | write.options),
     ):
         await users.upload(file.cid)
 
 
 async def _upload_with_lost_response(asked: Machine, file: File) -> None:
     await _upload(asked, file)
-    name = asked.cluster.pinset.state.get(file.cid).name
-    asked.cluster.known_limits.unanswered_uploads[name] = asked
+    label = label_of(asked.cluster.pinset.state.get(file.cid))
+    asked.cluster.known_limits.unanswered_uploads[label] = asked
     await trio.sleep(1)
 
 
@@ -178,9 +179,7 @@ async def _upload_until_commit(asked: Machine, file: File) -> None:
 async def _pin_for_others(asked: Machine, file: File) -> None:
     others = [machine for machine in asked.cluster.machines if machine is not asked]
     asked.kubo.add_blocks(file.blocks)
-    await pin(
-        asked, file.cid, *others, options=f"name={asked.cluster.pinset.expect(file.cid).name}"
-    )
+    await pin(asked, file.cid, *others, options=asked.cluster.pinset.expect(file.cid).query)
 
 
 async def _pin_and_record(asked: Machine, file: File) -> None:

@@ -166,7 +166,6 @@ def test_new_clients_lose_no_name_through_a_daemon_of_0_8(cluster: Cluster, tmp_
     jobs = {
         "add": lambda: run(new, "--host", old.url, "add", "--name", "job", file),
         "pin add": lambda: run(new, "--host", old.url, "pin", "add", "--name", "job", cid),
-        "update": lambda: run(new, "--host", old.url, "pin", "update", "--name", "job", model, cid),
         "Python add": lambda: client.add(file, name="job"),
         "Python pin": lambda: client.pin(cid, name="job"),
         "pin_many": lambda: list(client.pin_many([cid], name="job")),
@@ -177,8 +176,9 @@ def test_new_clients_lose_no_name_through_a_daemon_of_0_8(cluster: Cluster, tmp_
             job()
             assert 'the content stays as "file"' in run(new, "pin", "rm", "--name", "job", cid), way
 
-    refused = new.command("--host", old.url, "add", "--expire-in", "1h", str(file))
-    assert (1, True) == (refused.returncode, "release 0.8" in refused.stderr)
+    for command in ("add", "--expire-in", "1h", str(file)), ("pin", "update", model, cid):
+        refused = new.command("--host", old.url, *command)
+        assert (1, True) == (refused.returncode, "release 0.8" in refused.stderr)
     assert "never" in run(new, "pin", "ls", cid)
 
 
