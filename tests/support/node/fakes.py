@@ -15,7 +15,6 @@ from starlette.types import ASGIApp
 
 from keys.peer_id import PeerID
 from node.account.space import SpaceAccount
-from node.api.pin_merging import merged
 from node.config import Folder, ServiceJSON, load_config
 from node.config.settings import APIConfig
 from node.content.cluster_pins import ClusterPins, NotPinned, RemovedName
@@ -344,10 +343,8 @@ class FakeClusterPins:
     """Drains and repairs take these parts when the API is built. Their tests use real ones."""
     reached_ns = 0
     check_one_name = ClusterPins.check_one_name
-
-    def decided(self, wanted: Pin, stored: Pin | None, amend=None, listed=None) -> Pin:
-        request = amend(wanted, stored) if amend else wanted
-        return merged(request, stored, time.time_ns(), 0, listed)
+    decided = ClusterPins.decided
+    _clocks = SimpleNamespace(pin_clock=time.time_ns)
 
     async def time_for_expiry(self, _expire_at: int = 0, *, timeout_s: float) -> int:
         return time.time_ns()

@@ -136,7 +136,8 @@ class Workload:
             case "pin":
                 method, target = "POST", f"/pins/{cid}?name={value}&{limit}"
             case "unpin":
-                method, target = "DELETE", f"/pins/{cid}?{limit}"
+                # The pin has the name of each earlier write, and would refuse a plain removal.
+                method, target = "DELETE", f"/pins/{cid}?force=true&{limit}"
             case "read":
                 method, target = "GET", f"/allocations/{cid}?consistency=linearizable&{limit}"
         try:
