@@ -115,6 +115,9 @@ class _RoomWatch:
     def _on_removal(self, proceed, command: str, blocks: Mapping[bytes, bytes]) -> None:
         """Check that the member lacked the room for all wanted content that it has not pinned."""
         proceed(command, blocks)
+        # The next block may fill the member again before ``run`` looks.
+        if self._kubo.size_bytes < self._kubo.limit_bytes:
+            self._below_limit_at = trio.current_time()
         if command in {"repo/verify", "unlink"}:
             self._dropped.update(blocks)
         if command != "repo/gc" or (began_at := UNATTENDED_SINCE.get()) is None:
