@@ -609,7 +609,6 @@ FAULTS = (
         "self._collect(own, risks.facts(own))",
         "self._collect(own, Facts())",
         "our garbage collection keeps the last block",
-        first_seed=30,
         world=_healing(
             "pin_rare_file",
             "upload",
