@@ -55,9 +55,8 @@ class Sent(NamedTuple):
 def line_of(pin: PinFields) -> bytes:
     """Return ``pin`` as a line in the body of a request."""
     text = json.dumps({name: pin[name] for name in pin if name not in _IN_URL}, ensure_ascii=False)
-    return (
-        text.encode(errors="backslashreplace") + b"\n"
-    )  # That gives a lone surrogate JSON's escape.
+    # UTF-8 cannot encode a lone surrogate. ``backslashreplace`` writes the escape that JSON has for it.
+    return text.encode(errors="backslashreplace") + b"\n"
 
 
 def removal_of(cid: str, listed: Mapping[str, object]) -> PinFields:

@@ -91,9 +91,8 @@ def edited(request: Pin, stored: Pin, given: dict[str, object], *, is_edit: bool
         return stored
     if request.name in names:
         own = as_named(stored, request.name)
-        return (
-            own.replace(expire_at=None) if is_bare else own
-        )  # A bare CID asks to keep the content.
+        # A request with only a CID asks to keep the content, so it removes the expiry.
+        return own.replace(expire_at=None) if is_bare else own
     if not is_edit and (is_named or is_bare):
         return request
     if not (is_named or (is_edit and not _ends_before(request, stored))):

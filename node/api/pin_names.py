@@ -140,9 +140,10 @@ def seen_as(pin: Pin, text: str) -> Pin:
 
 
 def as_named(stored: Pin, text: str) -> Pin:
-    """Return the options that the name ``text`` has in ``stored``.
+    """Return a copy of ``stored`` whose only name is ``text``, with that name's expiry and metadata.
 
-    A new name has no expiry. It has the metadata of the pin's only name, and none of several.
+    If ``stored`` lacks that name, the copy has no expiry. The copy then inherits the metadata of a pin
+    with one name, and inherits no metadata from a pin with several names.
     """
     names = names_of(stored)
     new = Name(text, 0, 0, {} if len(names) > 1 else _other_metadata(stored))

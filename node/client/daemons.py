@@ -175,7 +175,7 @@ class Daemons:
         self._plain_until: dict[str, float] = {}
         """Until when each daemon that lacks ``KEEP_NAMES_PATH`` gets the plain routes."""
         self._protecting: set[str] = set()
-        """The daemons that have shown that they protect an earlier pin in each write."""
+        """The URLs of the daemons whose writes are known to keep a pin's other names. We probe each once."""
         self._is_closed = False
 
     @property
@@ -304,7 +304,8 @@ class Daemons:
     async def _check_route(self, url: str, call: Call, left_s: float, **turn: bool) -> None:
         """Raise ``Unsupported`` before a write that the daemon cannot protect. A pipe is sent only once."""
         is_upload = call.queue is Queue.UPLOAD
-        # A daemon of 0.8 lets these shorten the life of their own name, or takes the edit for a new name.
+        # With these query parameters, a daemon of 0.8 can shorten the expiry of an existing name,
+        # or add a name where the caller asked to edit one.
         risky = {"pin-update", KEEP_OPTIONS, *["expire-in"] * is_upload}.intersection(call.query)
         if url in self._protecting or not (is_upload or risky):
             return

@@ -42,7 +42,8 @@ def terms_of(message: pin_pb2.Pin) -> list[bytes]:
         if item.key == NAMES_KEY and (record := parse_record(item.value)):
             keys = {name_key(text) for text, _, _ in record.names} - {name_key(name), b""}
             terms += [NAME + key for key in keys]
-            # The pin shows only one value of each key, and another name may have another value.
+            # Two names of a pin can have different values for one metadata key, and the pin's metadata
+            # holds only one. We index the other values too, or a search for them would miss the pin.
             items = {item for own in (record.metadata or {}).values() for item in own.items()}
             items -= {(each.key, each.value) for each in options.sorted_metadata}
             terms += starmap(metadata_term, items)

@@ -1,9 +1,11 @@
-"""Marks a name that is to be removed when its successor is stored and verified.
+"""Records that a new CID replaces a named pin, so that the old content stays until the new is verified.
 
-The mark is metadata of that name, so it survives restarts, and a user's later write of the name removes it.
-It has the pin's own CID and the name's date, because a Go peer can give a pin the metadata of another one.
+This record, the mark, is an entry in the metadata of the replaced name. It is part of the replicated pin,
+so it survives restarts. A user who pins the name again removes the mark, which cancels the removal.
+The mark includes the old pin's CID and the name's date, because a Go peer can copy metadata to another pin.
 
-Except for :func:`replaced_views` and :func:`with_view`, the functions take a pin with one name, or a view.
+A view is a copy of a pin with only one of its names. :func:`replaced_views` and :func:`with_view` take
+any pin. The other functions take a view, or a pin with one name.
 """
 
 from collections.abc import Callable

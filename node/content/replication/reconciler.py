@@ -176,14 +176,18 @@ class Reconciler:
     async def _remove_replaced(
         self, pins: Sequence[Pin], state: PinState, began: Mapping[bytes, float]
     ) -> bool:
-        """Remove the replaced names whose successors are safe, at most one of each pin."""
+        """Remove each name that a newer pin replaces, if enough members have verified the newer pin.
+
+        A call removes at most one name from a pin, because each change starts from the same stored pin.
+        """
         changes: dict[bytes, tuple[Pin, Pin | None]] = {}
         waiting: list[tuple[Pin, Pin, Pin]] = []
         for pin in pins:
             for view, cid in replaced_views(pin):
                 if (new := state.get(cid)) is None:
                     changes[pin.cid] = pin, with_view(pin, unmarked(view))
-                # Two pins that replace each other must not both go.
+                # We wait while every name of the newer pin is marked as replaced too. Otherwise two pins
+                # that name each other as the replacement would both be unpinned.
                 elif len(replaced_views(new)) < len(names_of(new)):
                     waiting.append((pin, view, new))
         waiting.sort(key=lambda each: began[each[0].cid])

@@ -115,7 +115,8 @@ class _RoomWatch:
     def _on_removal(self, proceed, command: str, blocks: Mapping[bytes, bytes]) -> None:
         """Check that the member lacked the room for all wanted content that it has not pinned."""
         proceed(command, blocks)
-        # The next block may fill the member again before ``run`` looks.
+        # ``run`` only polls the size of the repository, so it can miss the moment after a removal
+        # in which the repository is below its limit. We record that moment here.
         if self._kubo.size_bytes < self._kubo.limit_bytes:
             self._below_limit_at = trio.current_time()
         if command in {"repo/verify", "unlink"}:
