@@ -340,8 +340,8 @@ class Member:
     def serve_http(self, api: APIServer) -> None:
         """Serve ``api`` over libp2p, too."""
 
-        async def serve(stream: RaftStream, _peer: PeerID) -> None:
-            await api.serve_stream(HTTPStream(stream))
+        async def serve(stream: RaftStream, peer: PeerID) -> None:
+            await api.serve_stream(HTTPStream(stream), str(peer))
 
         self._streams.serve(HTTP_PROTOCOL, serve)
 

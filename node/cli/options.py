@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable
 from dataclasses import dataclass, fields
@@ -64,6 +65,8 @@ class Options:
     def client(self, *, is_local: bool = False) -> JSONClient:
         """Return a client for ``--host``, else for the folder's own daemon, else for port 9094.
 
+        Another peer may have the folder's address, so the client checks the daemon's peer ID.
+
         The password in service.json is sent only to the address in the same file. A command that
         ``is_local`` changes the contacted peer only, so it must not go to another one.
 
@@ -75,14 +78,15 @@ class Options:
         import_blocking_httpcore()
         from node.api.errors import Unsupported
         from node.client.answers import Unanswered, Unreachable
-        from node.client.daemons import Daemons
+        from node.client.daemons import Daemons, Misdirected
         from node.client.json_client import JSONClient
         from node.client.transport import BlockingTransport
 
-        credentials, trust = _credentials(self.basic_auth), None
+        credentials, trust, peer_id = _credentials(self.basic_auth), None, ""
         hosts = self.host or "127.0.0.1"
-        if self.host is None and exists(self.folder().service_json):
-            api = self._own_api()
+        is_named = bool(self.config or os.environ.get("RAFT_NODE_PATH"))
+        if self.host is None and (is_named or exists(self.folder().service_json)):
+            peer_id, api = self.folder().peer_id(), self._own_api()
             hosts, trust = api.listen_multiaddrs[0], _trust(api)
             for anywhere, here in (("/ip4/0.0.0.0/", "/ip4/127.0.0.1/"), ("/ip6/::/", "/ip6/::1/")):
                 hosts = hosts.replace(anywhere, here)
@@ -96,8 +100,11 @@ class Options:
             BlockingTransport,
             basic_auth=credentials,
             trust=trust,
+            peer_id=peer_id,
             advice={
                 Unreachable: f". Start it with `{start}`, or use --host for another address.",
+                Misdirected: f". The peer of {self.folder().path} does not run there. Give it another "
+                "address in its service.json, or use --host.",
                 Unanswered: ". It may be waiting for other members: see `raft-node status`, or "
                 "raise --timeout.",
                 Unsupported: "; use --host",
@@ -197,7 +204,8 @@ _API = (
     click.option(
         "--basic-auth",
         metavar="USER:PASS",
-        help="User of the HTTP API, with the password or a token [the highest role in the peer's folder].",
+        help="User of the HTTP API, with the password or a token. Other accounts can see an argument, "
+        "but no variable [CLUSTER_CREDENTIALS, else the highest role in the peer's folder].",
     ),
     click.option(
         "--timeout", "-t", metavar="TIME", help='Give up after this time, such as "5s" [30s].'
@@ -278,6 +286,10 @@ def _with(command: _Command, *options: _Decorator) -> _Command:
         context = click.get_current_context()
         guard_pipes(context)
         given = {name: arguments.pop(name) for name in _NAMES & arguments.keys()}
+        # A script's variable may be unset. The command must not go to the default peer then.
+        for name in ("config", "host"):
+            if given.get(name) == "":
+                raise click.UsageError(f"--{name} is empty")
         shared = context.meta.setdefault(_KEY, {})
         shared.update({name: value for name, value in given.items() if value})
         command(Options(**shared), **arguments)
@@ -334,9 +346,10 @@ def _highest_user(api: APIConfig) -> tuple[str, str] | None:
 
 
 def _credentials(text: str | None) -> tuple[str, str] | None:
-    if text is None:
+    source = "--basic-auth" if text else "CLUSTER_CREDENTIALS"
+    if not (text := text or os.environ.get(source)):
         return None
     user, colon, password = text.partition(":")
     if not colon or not user:
-        raise click.UsageError("--basic-auth must have the form USER:PASS")
+        raise click.UsageError(f"{source} must have the form USER:PASS")
     return user, password

@@ -17,6 +17,7 @@ The failover keeps these invariants:
    the call is not done. A batch of a list has a separate time for that wait.
 9. A pin or an upload takes a route below ``KEEP_NAMES_PATH``, because a daemon of 0.8 keeps the pin's names
    only there. It takes the plain route only at a daemon that has just shown that it lacks the other.
+10. With ``peer_id``, a call goes only to a daemon that has shown that it is this peer.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, M
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
@@ -43,7 +45,7 @@ from node.api.errors import (
     Unavailable,
     Unsupported,
 )
-from node.api.pin_query import KEEP_NAMES, KEEP_NAMES_PATH, KEEP_OPTIONS
+from node.api.pin_query import KEEP_NAMES, KEEP_NAMES_PATH, KEEP_OPTIONS, PEER_HEADER, PEER_PATH
 from node.client.addresses import socket_path
 from node.client.answers import CONNECTION_ERRORS, Answer, Unanswered, Unreachable, reason
 from node.client.connections import SOCKET_PATH, Queue
@@ -129,6 +131,10 @@ class _NotInSync(Unavailable):
     """A daemon answered from a pinset that may be old."""
 
 
+class Misdirected(Unavailable):
+    """Another peer than the expected one has the address."""
+
+
 def is_out_of_sync(response: httpx.Response) -> bool:
     """Tell whether the daemon has answered from a pinset that may be old."""
     return bool(response.headers.get("X-Raft-In-Sync") == "false")
@@ -149,6 +155,7 @@ class Daemons:
         *,
         basic_auth: tuple[str, str] | None = None,
         trust: ssl.SSLContext | None = None,
+        peer_id: str = "",
         advice: Mapping[type[ClusterError], str] | None = None,
         on_response: Callable[[httpx.Response], None] = lambda _: None,
         around_change: Callable[[Call, httpx.Request], AbstractContextManager[None]] | None = None,
@@ -164,7 +171,8 @@ class Daemons:
         # Without HTTPS, do not load the system's certificates, which takes 40 ms.
         has_https = any(url.startswith("https:") for url in self.urls)
         self.transport = transport(verify=trust or has_https)
-        self._headers = {}
+        self._headers = {PEER_HEADER: peer_id} if peer_id else {}
+        self._unconfirmed_id = peer_id
         if basic_auth:
             token = base64.b64encode(":".join(basic_auth).encode(errors="surrogateescape"))
             self._headers["Authorization"] = f"Basic {token.decode()}"
@@ -272,9 +280,10 @@ class Daemons:
         left_s: float,
         **turn: bool,
     ) -> AsyncGenerator[T]:
-        """Do as :meth:`_ask`, and obey invariant 9."""
+        """Do as :meth:`_ask`, and obey invariants 9 and 10."""
         now = self.transport.now
         deadline = now() + left_s
+        await self._check_peer(url, left_s, **turn)
 
         def ask(call: Call) -> aclosing[AsyncGenerator[T]]:
             left_s = max(deadline - now(), _MIN_ATTEMPT_S)
@@ -300,6 +309,29 @@ class Daemons:
         async with ask(replace(call, path=call.plain_path, query=query)) as items:
             async for item in items:
                 yield item
+
+    async def _check_peer(self, url: str, left_s: float, **turn: bool) -> None:
+        """Raise ``Misdirected`` unless the expected peer answers at ``url``."""
+        if not self._unconfirmed_id:
+            return
+
+        async def ask(path: str, read: Callable[[Answer], AsyncGenerator[object]]) -> object:
+            async with aclosing(self._ask(url, Call("GET", path), read, left_s, **turn)) as items:
+                return await anext(items, None)
+
+        async def read_id(answer: Answer) -> AsyncGenerator[object]:
+            yield await answer.whole(itemgetter("id"))
+
+        try:
+            await ask(PEER_PATH, _nothing)
+        except ClusterError as error:
+            if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.MISDIRECTED_REQUEST}:
+                raise
+            # A daemon that lacks the path ignores the header, too.
+            is_asked = error.status == HTTPStatus.NOT_FOUND
+            if not is_asked or await ask("/id", read_id) != self._unconfirmed_id:
+                raise Misdirected(f"another peer answers at {url}, so nothing was sent") from None
+        self._unconfirmed_id = ""
 
     async def _check_route(self, url: str, call: Call, left_s: float, **turn: bool) -> None:
         """Raise ``Unsupported`` before a write that the daemon cannot protect. A pipe is sent only once."""

@@ -1,5 +1,6 @@
 """The path of a peer's folder and of the files in it, which have IPFS Cluster's names."""
 
+import json
 import logging
 import os
 import shlex
@@ -135,6 +136,21 @@ class Folder:
         """
         return identity_of_environment(environ, self._read_identity) or self._read_identity()
 
+    def peer_id(self, environ: Mapping[str, str] = os.environ) -> str:
+        """Return the peer's ID as text. Unlike :meth:`load_identity`, this does not load or check the key.
+
+        Raises:
+            FolderError: the folder has no peer.
+
+        """
+        if named := "".join(environ.get("CLUSTER_ID", "").split()):
+            return named
+        self.check_initialised()
+        try:
+            return str(json.loads(read_limited(self.identity_json))["id"])
+        except OSError, ValueError, LookupError, TypeError:
+            return str(self._read_identity().peer_id)  # Its error names the cause.
+
     def _read_identity(self) -> Identity:
         try:
             return Identity.load(self.identity_json)
@@ -172,7 +188,7 @@ class Folder:
         for file in (self.service_json, self.identity_json):
             if not is_file(file):
                 raise FolderError(
-                    f"{file} does not exist. Run `{self.command('init --ipfs managed')}` first, or use "
+                    f"{file} does not exist. Run `{self.command('init')}` first, or use "
                     f"-c or RAFT_NODE_PATH for the folder of an existing peer.{_advice_on_go_folder(self)}"
                 )
 

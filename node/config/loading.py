@@ -82,6 +82,8 @@ def load_config(
     kubo = kubo_config(folder, tables, listening or cluster["listen_multiaddress"])
     is_set = partial(_is_set, service, environ)
     unused = () if kubo else filter(is_set, ("ipfs_network", "ipfs_listen_multiaddress"))
+    if kubo and not is_set("ipfs_network"):
+        kubo = replace(kubo, is_chosen=False)
     if kubo and not is_set("gc_watermark"):
         own["gc_watermark"] = None
     for key, problem in (*_contradictions(tables), *kubo_contradictions(kubo)):
@@ -298,11 +300,20 @@ def _api_config(name: str, folder: Folder, service: ServiceJSON, tables: _Tables
         "api_users": own["api_users"],
         "cors_allowed_methods": _cors_methods(table),
         "is_open": own["api_without_password"],
+        "is_for_owner": not _is_open_to_all(tables["ipfs_connector", "ipfshttp"]),
+        "log_file": folder.path / table["http_log_file"] if table["http_log_file"] else None,
         "host_names": own["api_host_names"],
         "replication": _replication(cluster),
         "operation_timeout_s": own["operation_timeout"],
     }
     return APIConfig(**values)
+
+
+def _is_open_to_all(ipfs: _Values) -> bool:
+    """Tell whether each account of this machine can use the peer's Kubo, so that no API can protect it."""
+    return not (ipfs["auth_secret"] or ipfs["node_multiaddress"].startswith("/unix/")) and (
+        ipfs["node_multiaddress"] not in {"", MANAGED}
+    )
 
 
 def _cors_methods(table: _Values) -> tuple[str, ...]:
@@ -350,6 +361,7 @@ def kubo_config(
     return KuboConfig(
         folder=folder,
         is_private=own["ipfs_network"] != "public",
+        allows_public_kubos=own["allow_public_kubos"],
         secret_hex=tables["cluster",]["secret"],
         listen_multiaddrs=own["ipfs_listen_multiaddress"]
         or tuple(f"{host}/tcp/0" for host in dict.fromkeys(hosts)),
@@ -360,7 +372,8 @@ def kubo_contradictions(config: KuboConfig | None) -> Iterator[tuple[str, str]]:
     """Yield the settings with which Kubo must not run, each with the reason."""
     if config and config.is_private and not config.secret_hex:
         problem = (
-            "a private IPFS network needs cluster.secret. Set a secret, or choose the public network, "
-            "where whoever knows a CID can read it (`init --ipfs-network public`)"
+            "a private IPFS network needs cluster.secret. Set a secret, name your own Kubo with "
+            "`init --ipfs ADDRESS`, or choose the public network, where whoever knows a CID can read "
+            "it, with `init --ipfs-network public`"
         )
         yield IPFS_NETWORK, problem

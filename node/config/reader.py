@@ -36,6 +36,7 @@ NO_ADDRESS: Final = (
 )
 
 _NOT_AN_OBJECT: Final = "the value (not shown) is not allowed; it must be an object"
+_NO_SETTINGS: Final = IDENTITY_VARIABLES | {"CLUSTER_CREDENTIALS"}
 _KNOWN_VARIABLES: Final = frozenset(c.variable(s) for c in COMPONENTS for s in c.settings)
 
 
@@ -63,7 +64,7 @@ class SettingsReader:
         self._variables = {
             name: text
             for name, text in environ.items()
-            if name.startswith("CLUSTER_") and name not in IDENTITY_VARIABLES
+            if name.startswith("CLUSTER_") and name not in _NO_SETTINGS
         }
         """The ``CLUSTER_`` variables that have not been matched to a setting yet."""
         self._malformed: set[str] = set()
@@ -117,6 +118,8 @@ class SettingsReader:
                     value = given
                 else:
                     source, key = self._path, name
+                    if setting.kind is Kind.SECRET and stored:
+                        self.findings.ignored.append(f"the empty {variable}")
             checked = check(setting, self._without_skipped(name, setting, value))
         except ValueError as error:
             self.findings.refuse(source, key, str(error))
@@ -142,11 +145,12 @@ class SettingsReader:
     def _overrides(self, component: Component, setting: Setting, given: JSONValue) -> bool:
         """Tell whether the variable's value ``given`` overrides the file.
 
-        As in Go, an empty string does not.
+        As in Go, an empty string does not. Unlike in Go, that includes the cluster's secret: a script's
+        unset variable would open the cluster to every peer.
         """
         return not (
             is_unset(setting, given)
-            or (setting.kind is Kind.TEXT and not given)
+            or ((setting.kind is Kind.TEXT or setting.key == "secret") and not given)
             or self._is_skipped_duration(component, setting, given, component.variable(setting))
         )
 

@@ -13,6 +13,7 @@ from raft_over_libp2p.deprecation import warn_deprecated
 
 NON_VOTER: Final = "consensus.raft_node.non_voter"
 IPFS_NETWORK: Final = "consensus.raft_node.ipfs_network"
+ALLOW_PUBLIC_KUBOS: Final = "consensus.raft_node.allow_public_kubos"
 
 
 def _moved(old: str, new: str = "") -> property:
@@ -109,6 +110,10 @@ class KuboConfig:
     secret_hex: str = field(repr=False)
     """The cluster's secret, from which the key of the private network is derived."""
     listen_multiaddrs: tuple[str, ...]
+    allows_public_kubos: bool = False
+    """Whether members outside the private network get the content, too."""
+    is_chosen: bool = True
+    """Whether an operator has chosen the network. False if it is only the default."""
 
     @property
     def repository(self) -> Path:
@@ -202,7 +207,7 @@ class APIConfig:
     max_header_bytes: int
     basic_auth: Mapping[str, str] | None = field(repr=False)
     is_open: bool
-    """Whether other machines may use the API without a password."""
+    """Whether other machines and accounts may use the API without a password."""
     host_names: tuple[str, ...]
     """Allowed names in the Host header, besides IP addresses and localhost."""
     headers: Mapping[str, tuple[str, ...]]
@@ -222,6 +227,10 @@ class APIConfig:
     """The key of the listen addresses in this API's section, for error messages."""
     api_users: Mapping[str, User] = field(default_factory=dict, repr=False)
     """The users that all APIs share."""
+    is_for_owner: bool = False
+    """Whether, of this machine's accounts, only the peer's own and root get in without a password."""
+    log_file: Path | None = None
+    """Gets a line for each request."""
 
     @property
     def users(self) -> dict[str, User]:

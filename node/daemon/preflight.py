@@ -91,9 +91,11 @@ def _faults_of_server(config: APIConfig) -> Iterator[NodeError]:
         free = _TCP_PORT.sub(r"\g<1>0", address)
         try:
             APIServer.bind(replace(config, listen_multiaddrs=(free,))).close()
+        except ConfigError as error:  # The operator does not know the address with the free port.
+            key, problem = (text.replace(free, address) for text in (error.key, error.problem))
+            yield ConfigError(error.source, key, problem)
         except NodeError as error:
-            error.args = (str(error).replace(free, address),)
-            yield error
+            yield NodeError(str(error).replace(free, address))
 
 
 def why_no_ipfs(config: IPFSConfig) -> str:

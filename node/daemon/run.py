@@ -177,7 +177,8 @@ async def _run_once(
             peer = _read_peer(daemon)  # The folder was not locked during the wait.
         config, missing = await without_missing_addresses(peer.config)
         hosts = await hosts_of_servers(config)
-        with bind_servers(config, hosts, max_connections=connections.api) as servers:
+        own = str(peer.identity.peer_id)
+        with bind_servers(config, hosts, max_connections=connections.api, peer_id=own) as servers:
             async with (
                 run_peer(
                     replace(peer, config=config), servers, max_connections=connections.swarm

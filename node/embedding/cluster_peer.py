@@ -80,9 +80,9 @@ class ClusterPeer(QueuedCluster):
                 replaces the peer that had its address. This needs ``secret``.
             non_voter: A new peer joins without a vote. This does not change a member.
             secret: The cluster's secret, 64 hexadecimal digits. A new cluster gets a random one.
-            ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. The default is
-                ``/ip4/127.0.0.1/tcp/5001``, and none with a ``store``. With ``"managed"``, the peer runs its
-                own Kubo in a private network, and first installs it if necessary.
+            ipfs: The multiaddr or URL of Kubo's API, or ``"none"``. A new folder gets ``"managed"``:
+                the peer runs its own Kubo in a private network, and first installs it if necessary.
+                With a ``store``, a new folder gets ``"none"``.
             ipfs_auth: This peer's ``AuthSecret`` in Kubo's ``API.Authorizations``, such as
                 ``bearer:TOKEN`` or ``basic:USER:PASSWORD``.
             name: The name for people. The default is the machine's name.
@@ -130,7 +130,8 @@ class ClusterPeer(QueuedCluster):
         @asynccontextmanager
         async def joined() -> AsyncIterator[RunningPeer]:
             hosts = await hosts_of_servers(stored.config)
-            with libp2p_off_stderr(), bind_servers(stored.config, hosts) as servers:
+            own = str(stored.identity.peer_id)
+            with libp2p_off_stderr(), bind_servers(stored.config, hosts, peer_id=own) as servers:
                 # The wait below must end first, because its error tells the caller what to do.
                 async with run_peer(
                     stored,

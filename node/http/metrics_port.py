@@ -50,6 +50,7 @@ def server_config(config: NodeConfig) -> APIConfig:
         basic_auth=None,
         api_users={},
         is_open=True,
+        log_file=None,
         headers={},
         cors_allowed_origins=(),
     )

@@ -9,17 +9,20 @@ A request with a valid password may use any name: a browser keeps passwords by n
 the attacker's. For the same reason, a request to an unknown name never gets the header that makes a
 browser ask its user for the password. The health probes tell little, and may use any name, too.
 
-IPFS Cluster's files allow the origin ``*``. That origin does not apply to ``/ipfs/CID``, because every web
-page could then read the cluster's content through its reader's browser.
+IPFS Cluster's files allow the origin ``*``. An origin that names no site applies only to a request with a
+password, because every web page could otherwise read the pins through its reader's browser. Such an origin
+never applies to ``/ipfs/CID``, or to a password that the browser has remembered.
 
 ``ipfs-cluster-ctl`` can also send requests over libp2p. That takes the cluster's secret, which is no
 permission to use the API.
 """
 
 import math
+import os
 import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from dataclasses import replace
 from typing import Final
 
 import trio
@@ -30,61 +33,71 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from node.config.settings import APIConfig
 from node.http.credentials import Credentials
 from node.http.errors import APIError, ErrorResponse, Failure
-from node.http.roles import WITHOUT_PASSWORD, Login, admit
+from node.http.roles import WITHOUT_PASSWORD, Login, admit, login_of
 
 _CHALLENGE: Final = {"WWW-Authenticate": 'Basic realm="Restricted IPFS Cluster API"'}
 _READS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 _IP_OR_LOCALHOST: Final = r"[0-9.]+|\[[0-9a-f:.]+\]|localhost"
-_ANY_SITE: Final = re.compile(r"(?i)(?:[^/]*://|h[tps:/]*)?[*.]*\*(?::.*)?")
-"""Matches the allowed origins that name no site, such as ``*`` and ``https://*``."""
+_NAMED_SITE: Final = re.compile(r"(?:[^/]+://)?(?:\*\.(?=[^.*]+\.))?[^*/]+(?::\*)?")
+"""Matches the allowed origins that name a site. A wildcard may stand for a scheme, a subdomain or a port.
+Anybody can get a site that matches ``*``, ``https://*.org`` or ``https://example.*``."""
 
 
 def middleware_for(config: APIConfig, error_response: ErrorResponse) -> list[Middleware]:
     """Return the middleware for ``config``, outermost first."""
     middleware = [Middleware(_AccessControl, config=config, error_response=error_response)]
     if config.headers:
-        middleware.insert(0, Middleware(_ExtraHeaders, headers=config.headers))
+        middleware.insert(0, Middleware(_ExtraHeaders, config=config))
     if config.cors_allowed_origins:
         middleware.append(Middleware(_CrossOrigin, config=config))
     return middleware
 
 
-def _is_content(scope: Scope) -> bool:
-    """Tell whether the request is for ``/ipfs/CID``. The router matches the same decoded path."""
-    path: str = scope["path"]
-    return path.startswith("/ipfs/") and path != "/ipfs/gc"
+def _allows_any_site(scope: Scope, config: APIConfig) -> bool:
+    """Tell whether an origin such as ``*`` applies to a request that the access control has judged."""
+    path: str = scope["path"]  # The router matches the same decoded path.
+    if path.startswith("/ipfs/") and path != "/ipfs/gc":
+        return False
+    # A browser sends no password with its preflight request.
+    return bool(config.users if scope["method"] == "OPTIONS" else login_of(scope))
+
+
+def _named_sites(config: APIConfig) -> list[str]:
+    return [origin for origin in config.cors_allowed_origins if _NAMED_SITE.fullmatch(origin)]
 
 
 class _CrossOrigin:
-    """Let the allowed web pages read responses. Only origins that name a site may read content."""
+    """Let the allowed web pages read responses."""
 
     def __init__(self, app: ASGIApp, *, config: APIConfig) -> None:
-        origins = config.cors_allowed_origins
-        named = [origin for origin in origins if not _ANY_SITE.fullmatch(origin)]
-        self._app = _with_cors(app, config, origins)
-        self._content_app = _with_cors(app, config, named) if named else app
+        named = _named_sites(config)
+        self._config = config
+        self._named = re.compile(_origin_pattern(named).encode())
+        self._for_named = _with_cors(app, config, named) if named else app
+        without_credentials = replace(config, cors_allow_credentials=False)
+        self._for_others = _with_cors(app, without_credentials, config.cors_allowed_origins)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await (self._content_app if _is_content(scope) else self._app)(scope, receive, send)
+        origin = dict(scope["headers"]).get(b"origin", b"")
+        is_other = not self._named.fullmatch(origin) and _allows_any_site(scope, self._config)
+        await (self._for_others if is_other else self._for_named)(scope, receive, send)
 
 
 def _with_cors(app: ASGIApp, config: APIConfig, origins: Sequence[str]) -> ASGIApp:
-    allows_all = "*" in origins
     return CORSMiddleware(
         app,
-        allow_origins=["*"] if allows_all else [],
+        allow_origins=["*"] if "*" in origins else [],
         allow_origin_regex=_origin_pattern(origins),
         allow_methods=config.cors_allowed_methods,
         allow_headers=config.cors_allowed_headers,
         expose_headers=config.cors_exposed_headers,
-        # Starlette would let every page read with the user's password.
-        allow_credentials=config.cors_allow_credentials and not allows_all,
+        allow_credentials=config.cors_allow_credentials,
         max_age=round(config.cors_max_age_s),
     )
 
 
 class _AccessControl:
-    """Refuse requests without the password, and requests of other sites' web pages.
+    """Refuse requests without the password, those of other accounts, and those of other sites' web pages.
 
     As in IPFS Cluster, ``/health`` and CORS preflights (OPTIONS) need no password, and neither do the
     other paths that service managers ask. The routes check the roles (:mod:`node.http.roles`).
@@ -99,7 +112,9 @@ class _AccessControl:
         names = [re.escape(name) for name in config.host_names]
         hosts = "|".join([_IP_OR_LOCALHOST, *names])
         self._hosts = re.compile(rf"(?i:{hosts})(?::[0-9]+)?".encode())
-        self._origins = re.compile(_origin_pattern(config.cors_allowed_origins).encode())
+        origins = config.cors_allowed_origins if config.users else _named_sites(config)
+        self._origins = re.compile(_origin_pattern(origins).encode())
+        self._accounts = {0, os.geteuid()} if config.is_for_owner and not config.is_open else None
         self._page_methods = frozenset(config.cors_allowed_methods)
         self._has_users = bool(config.users)
 
@@ -113,6 +128,7 @@ class _AccessControl:
                 self._check_name(scope, headers)
                 self._check_origin(scope["method"], headers)
             if not self._has_users:
+                self._check_account(scope)
                 admit(scope, None)
             elif scope["path"] not in WITHOUT_PASSWORD and scope["method"] != "OPTIONS":
                 login = self._check_password(headers.get(b"authorization", b""), _CHALLENGE)
@@ -127,6 +143,21 @@ class _AccessControl:
         # response.
         with trio.move_on_at(trio.current_time() + login.expires_s - time.time()):
             await self._app(scope, receive, send)
+
+    def _check_account(self, scope: Scope) -> None:
+        if self._accounts is None or scope["path"] in WITHOUT_PASSWORD:
+            return
+        account = scope.get("state", {}).get("account")
+        if account not in self._accounts:
+            cause = (
+                "this system does not tell the client's" if account is None else "yours is another"
+            )
+            raise APIError(
+                403,
+                f"without a password, this API admits only the peer's own account and root, and {cause}. "
+                "Use one of the two, or set consensus.raft_node.api_users in service.json. To admit "
+                "every account, set consensus.raft_node.api_without_password",
+            )
 
     def _check_is_open(self) -> None:
         """Check that the API may be used from other machines, as the server does for its sockets."""
@@ -198,24 +229,25 @@ class _AccessControl:
 class _ExtraHeaders:
     """Add the operator's headers to every response."""
 
-    def __init__(self, app: ASGIApp, *, headers: Mapping[str, tuple[str, ...]]) -> None:
+    def __init__(self, app: ASGIApp, *, config: APIConfig) -> None:
         self._app = app
+        self._config = config
         self._headers = [
             (name.encode("ascii"), value.encode("latin-1"))
-            for name, values in headers.items()
+            for name, values in config.headers.items()
             for value in values
         ]
-        self._content_headers = [
+        self._without_wildcard = [
             (name, value)
             for name, value in self._headers
             if name.lower() != b"access-control-allow-origin" or b"*" not in value
         ]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        headers = self._content_headers if _is_content(scope) else self._headers
-
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
+                is_for_all = _allows_any_site(scope, self._config)
+                headers = self._headers if is_for_all else self._without_wildcard
                 message["headers"] = [*message["headers"], *headers]
             await send(message)
 

@@ -38,6 +38,7 @@ from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, json_response, parse_object
 from node.http.pin_options import cid_of, pin_of_json, pin_options
 from node.http.pinning_list import NANOSECONDS_PER_MS, Listed, ListFilter, PinLister, request_id
+from node.http.request_log import note_subject
 from node.http.roles import PINNING_SERVICE_ROLES
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text
@@ -85,12 +86,14 @@ class _Handlers:
 
     async def _add(self, request: Request) -> Response:
         pin = await self._read_pin(request)
+        note_subject(request.scope, pin.cid_text)
         new = await self._pins.pin(pin, timeout_s=self._timeout_s, amend=_AS_JOB)
         return await self._accepted(seen_as(new, pin.name))
 
     async def _replace(self, request: Request) -> Response:
         old, name = await self._subject(request)
         pin = await self._read_pin(request)
+        note_subject(request.scope, pin.cid_text)
         self._check_not_replaced(old, name, but_by=pin.cid)  # A client may repeat its request.
         if pin.cid != old:
             new = await self._pins.replace(old, pin, timeout_s=self._timeout_s, name=name)

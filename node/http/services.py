@@ -14,6 +14,7 @@ from node.http import metrics_port
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.proxy.app import build_proxy
+from node.http.request_log import open_log_file
 from node.http.rest.app import build_app
 from node.http.server.binding import Hosts, look_up_hosts
 from node.http.server.server import APIServer
@@ -71,6 +72,7 @@ def bind_servers(
     hosts: Hosts | None = None,
     *,
     max_connections: int | None = None,
+    peer_id: str = "",
 ) -> Iterator[Servers]:
     """Listen for each service until the block ends. Raises the errors of :meth:`APIServer.bind`.
 
@@ -87,4 +89,6 @@ def bind_servers(
             most = min(max_connections, service.max_connections)
             server = APIServer.bind(service.config_in(config), max_connections=most, hosts=hosts)
             servers[service] = stack.enter_context(closing(server))
+            server.peer_id = peer_id
+            server.log_file = stack.enter_context(open_log_file(server.config))
         yield servers

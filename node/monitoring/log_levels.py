@@ -18,11 +18,13 @@ _LOGGERS: Final = {
         name: f"node.{name}"
         for name in (
             "blocks", "config", "consensus", "content", "daemon", "disk", "embedding", "http", "ipfs",
-            "kubo", "member", "monitoring", "peers", "pinset", "rpc", "space", "swarm", "tracker",
+            "kubo", "member", "monitoring", "peers", "pinset", "requests", "rpc", "space", "swarm",
+            "tracker",
         )
     },
     **dict.fromkeys(("raft", "raftlib", "libp2p-raft"), "raft_over_libp2p"),
     **dict.fromkeys(("restapi", "pinsvcapi", "ipfsproxy"), "node.http"),
+    **dict.fromkeys(("restapilog", "pinsvcapilog", "ipfsproxylog"), "node.requests"),
     **dict.fromkeys(("pintracker", "optracker"), "node.tracker"),
     **dict.fromkeys(("cluster", "adder", "allocator", "monitor"), "node.content"),
     "service": "node.daemon",

@@ -23,6 +23,8 @@ _FACT_COLOUR: Final = "\x1b[36m"
 _TIME_COLOUR: Final = "\x1b[2m"
 _PLAIN: Final = "\x1b[0m"
 _FULL_PIPE_S: Final = 0.1
+_BATCH_S: Final = 0.02
+"""The pause after a write. A thread that woke for each line would slow the requests that log one."""
 
 
 class LineWriter(logging.Handler):
@@ -44,8 +46,12 @@ class LineWriter(logging.Handler):
         self._thread.start()
 
     def emit(self, record: logging.LogRecord) -> None:
+        self.write(self.format(record))
+
+    def write(self, line: str) -> None:
+        """Queue ``line``, which has no line break at its end."""
         try:
-            self._lines.put_nowait(self.format(record))
+            self._lines.put_nowait(line)
         except queue.Full:
             self._lost += 1
 
@@ -58,19 +64,24 @@ class LineWriter(logging.Handler):
         super().close()
 
     def _write(self) -> None:
-        while (line := self._lines.get()) is not None:
+        while True:
+            queued = [self._lines.get(), *(self._lines.get() for _ in range(self._lines.qsize()))]
+            lines = [line for line in queued if line is not None]
             lost, self._lost = self._lost, 0
             if lost:
                 text = f"{lost} later lines were lost, because nothing read the log"
                 notice = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
-                line += f"\n{self.format(notice)}"
-            data = f"{line}\n".encode(errors="backslashreplace")
+                lines.append(self.format(notice))
+            data = "".join(f"{line}\n" for line in lines).encode(errors="backslashreplace")
             with suppress(OSError):  # The terminal was closed, or the disk is full.
                 while data:
                     written = self._stream.write(data)
                     if written is None:  # The stream does not block, and its reader is slow.
                         time.sleep(_FULL_PIPE_S)
                     data = data[written or 0 :]
+            if None in queued:
+                return
+            time.sleep(_BATCH_S)
 
 
 class LogOutput:

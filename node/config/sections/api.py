@@ -90,8 +90,8 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                     "cors_allowed_origins",
                     Kind.TEXTS,
                     [],
-                    "Origins of web pages that may use the API. `*` matches any text. The origin `*` "
-                    "does not apply to `/ipfs/...`.",
+                    "Origins of web pages that may use the API. `*` matches any text. An origin that names "
+                    "no site, such as `*`, applies only to requests with a password, and not to `/ipfs/...`.",
                 ),
                 Setting(
                     "cors_allowed_methods",
@@ -114,7 +114,7 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                 flag(
                     "cors_allow_credentials",
                     "Whether these pages may use the password that the browser knows. It has no effect "
-                    "with the origin `*`.",
+                    "for an origin that names no site.",
                 ),
                 duration(
                     "cors_max_age",
@@ -124,7 +124,11 @@ def _http_api(name: str, port: int, meaning: str) -> Component:
                 ),
             ),
             Setting(
-                "http_log_file", Kind.TEXT, "", "A file for the log of requests.", Effect.IGNORED
+                "http_log_file",
+                Kind.TEXT,
+                "",
+                "A file that gets [a line for each request](../guide/access.md#who-changed-what), relative "
+                "to the peer's folder.",
             ),
             *with_effect(
                 Effect.REFUSED,

@@ -224,6 +224,13 @@ RAFT_NODE: Final = Component(
             is_unset_when_zero=True,
             is_optional=True,
         ),
+        flag(
+            "allow_public_kubos",
+            "Whether this peer gives content from its private managed Kubo to members that "
+            "[may publish it](../guide/storage.md#members-with-other-kubos): Go members, and those with "
+            "their own or a public Kubo.",
+            is_optional=True,
+        ),
         Setting(
             "ipfs_listen_multiaddress",
             Kind.MULTIADDRS,
@@ -258,7 +265,8 @@ RAFT_NODE: Final = Component(
             ),
             flag(
                 "api_without_password",
-                "Whether other machines may use an HTTP API that has no password.",
+                "Whether other machines, and other accounts of this one, may use an HTTP API that has no "
+                "password.",
             ),
             Setting("log_level", Kind.LOG_LEVEL, "info", "`debug`, `info`, `warning` or `error`."),
         ),

@@ -21,6 +21,8 @@ KUBO_COMMANDS: Final = (
     "repo/verify", "resolve", "swarm/connect", "swarm/peers",
 )  # fmt: skip
 """The commands that a peer sends to its IPFS daemon, except ``version``, which every secret allows."""
+IPFS_API: Final = "/ip4/127.0.0.1/tcp/5001"
+"""The default address of Kubo's API."""
 IPFSHTTP: Final = Component(
     ("ipfs_connector", "ipfshttp"),
     "CLUSTER_IPFSHTTP",
@@ -29,10 +31,10 @@ IPFSHTTP: Final = Component(
         Setting(
             "node_multiaddress",
             Kind.IPFS_ADDRESS,
-            "/ip4/127.0.0.1/tcp/5001",
+            IPFS_API,
             "The HTTP API of the daemon: a TCP port, followed by `/https` for TLS, or a Unix socket such "
             'as `/unix/run/ipfs.sock`. With `""`, this peer holds no content. With `managed`, it runs its '
-            "own Kubo.",
+            "own Kubo. `init` writes `managed`, unless it is called in Go's way.",
         ),
         Setting(
             "auth_secret",

@@ -8,7 +8,7 @@ from typing import Any, Final, TypeAlias
 from node.config.endpoint import Endpoint, TCPEndpoint, parse_endpoint
 from node.config.sections.api import RESTAPI
 from node.config.sections.content import IPFSHTTP
-from node.config.sections.setting import Component, Effect, Kind, Setting, duration, flag
+from node.config.sections.setting import Component, Kind, Setting, duration, flag
 
 _Tables: TypeAlias = Mapping[tuple[str, ...], Mapping[str, Any]]
 """The checked values of each component, by its path."""
@@ -86,7 +86,7 @@ IPFSPROXY: Final = Component(
             ),
             is_optional=True,
         ),
-        Setting("log_file", Kind.TEXT, "", "A file for the log of requests.", Effect.IGNORED),
+        replace(_OF_REST_API["http_log_file"], key="log_file"),
     ),
 )
 
@@ -133,6 +133,7 @@ def as_api_table(table: Mapping[str, Any]) -> dict[str, Any]:
     return {
         **table,
         "http_listen_multiaddress": table["listen_multiaddress"],
+        "http_log_file": table["log_file"],
         "headers": {},
         "cors_allowed_methods": ("GET", "POST"),
         "cors_allowed_headers": ("*",),

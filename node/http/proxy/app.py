@@ -27,6 +27,7 @@ from node.http.proxy.replies import error_response
 from node.http.proxy.repo import RepoCommands
 from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
+from node.http.request_log import note_subject
 from node.http.roles import require_role
 from node.ipfs.dialer import route_to
 
@@ -34,6 +35,7 @@ _Handler: TypeAlias = Callable[[Command, Request], Awaitable[ASGIApp]]
 
 _PUTS: Final = ("block/put", "dag/put")
 """The commands that the cluster handles only with ``pin=true``. Otherwise they go to the IPFS daemon."""
+_READS: Final = ("pin/ls", "repo/stat")
 _STORING: Final = (*_PUTS, "dag/import", "files/write")
 """Forwarded commands that store their body. They end at the floor of a managed Kubo."""
 _COMMAND_FAILED: Final = 500
@@ -135,6 +137,8 @@ class _Proxy:
         return self._address.removesuffix("/https") == self._ipfs.address.removesuffix("/https")
 
     async def _run(self, command: Command, request: Request, send: Send) -> None:
+        if command.name not in _READS:
+            note_subject(request.scope, *command.arguments)
         copied = await self._copied_headers.latest()
 
         async def send_with_copied(message: Message) -> None:

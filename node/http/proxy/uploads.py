@@ -22,6 +22,7 @@ from node.http.errors import APIError
 from node.http.json_objects import JSONObject, Lines
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
+from node.http.request_log import note_subject
 from node.http.upload.request import UploadRequest, upload_request
 from node.http.upload.uploader import Uploader, with_failure
 from node.ipfs.commands import checked
@@ -29,7 +30,7 @@ from node.ipfs.importer import MAX_ROOTS, query_of
 from node.ipfs.multipart import NO_FILE, BadUpload, boundary_of, checked_body
 from node.rpc.iteration import closing
 from node.work.batches import batched
-from pinstate.cid import parse_cid
+from pinstate.cid import cid_text, parse_cid
 
 _UNSUPPORTED_FLAGS: Final = ("inline", "preserve-mode", "preserve-mtime")
 _UNSUPPORTED_VALUES: Final = (
@@ -65,7 +66,8 @@ class UploadCommands:
         if command.flag("only-hash", "n"):
             return streamed(self._hash(upload, request, is_silent=is_silent))
         content_type = request.headers.get("content-type", "")
-        lines = with_failure(self._uploader.store(upload, content_type, BodyStream(request)))
+        body = BodyStream(request)
+        lines = with_failure(self._uploader.store(upload, content_type, body, scope=request.scope))
         return streamed(_as_kubo(lines, is_silent=is_silent))
 
     async def _hash(
@@ -104,6 +106,7 @@ class UploadCommands:
                         raise BadUpload(f"the body has more than {MAX_ROOTS} blocks")
             if not roots:
                 raise BadUpload(NO_FILE)
+            note_subject(request.scope, *map(cid_text, roots))
             for root in roots:
                 await self._fetch_links(root, timeout_s)
             await self._uploads.store([*roots], pin, is_local=is_local, timeout_s=timeout_s)

@@ -48,7 +48,7 @@ class AddHandlers:
         query = query_at(request.scope["path"], request.query_params)
         changes = OptionChanges(self._backend, query, is_upload=True)
         lines = with_failure(
-            self._uploader.store(upload, content_type, BodyStream(request), changes)
+            self._uploader.store(upload, content_type, BodyStream(request), changes, request.scope)
         )
         if upload.is_streamed:
             return StreamResponse(lines, _STREAM_HEADERS)

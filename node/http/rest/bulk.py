@@ -37,6 +37,7 @@ from node.http.json_objects import JSONObject, StreamResponse, other_names_json,
 from node.http.option_changes import query_at
 from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of
+from node.http.request_log import note_failed_lines, note_subject
 from node.http.rest.pin_import import PinImport
 from node.http.roles import require_role
 from node.rpc.asking import call_each
@@ -78,14 +79,15 @@ class BulkHandlers:
             return other_names_json(removed.other_names)
 
         timeout_s = self._backend.timeout_of(request.query_params)
-        return StreamResponse(_results(BodyStream(request), remove, timeout_s))
+        return StreamResponse(_noted(request, _results(BodyStream(request), remove, timeout_s)))
 
     async def _change(self, request: Request) -> StreamResponse:
         if had_last_slash(request.scope):  # An empty list would succeed, although no pin changes.
             raise APIError(400, "the CID after /pins/ is missing; send a list of pins to /pins")
         query, body = query_at(request.scope["path"], request.query_params), BodyStream(request)
         require_admin = partial(require_role, request.scope, Role.ADMIN)
-        return StreamResponse(await self.change(request.method, query, body, require_admin))
+        results = await self.change(request.method, query, body, require_admin)
+        return StreamResponse(_noted(request, results))
 
     async def change(
         self,
@@ -112,6 +114,18 @@ class BulkHandlers:
         if not isinstance(name := fields[ONLY_NAME], str):
             raise APIError(400, f"{ONLY_NAME} must be a string")
         return other_names_json((await pins.unpin_name(cid, name, timeout_s=timeout_s)).other_names)
+
+
+async def _noted(
+    request: Request, results: AsyncGenerator[list[JSONObject]]
+) -> AsyncGenerator[list[JSONObject]]:
+    """Yield ``results``, and note them for the line that the log gets about ``request``."""
+    async with aclosing(results):
+        async for batch in results:
+            done = [str(result["cid"]) for result in batch if result["outcome"] == "done"]
+            note_subject(request.scope, *done)
+            note_failed_lines(request.scope, len(batch) - len(done))
+            yield batch
 
 
 async def _results(

@@ -20,6 +20,7 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
+from node.http.request_log import note_subject
 from node.rpc.peer_description import PeerDescription
 
 _EXPECTED_BODY: Final = (
@@ -63,6 +64,7 @@ class PeerHandlers:
 
     async def _add(self, request: Request) -> Response:
         name, text = _peer_in_body(await read_body(request))
+        note_subject(request.scope, text)
         timeout_s = self._backend.timeout_of(request.query_params)
         return json_response(await self.add(text, is_id=name == "peer_id", timeout_s=timeout_s))
 

@@ -14,20 +14,26 @@ from functools import partial
 from typing import Final, Self
 
 import trio
+from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 from trio import TaskStatus
 
 from node import limits
+from node.accounts import account_of
+from node.api.pin_query import PEER_HEADER, PEER_PATH
 from node.config.endpoint import TCPEndpoint, parse_endpoint
 from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError, Failure
 from node.http.read_places import ReadPlaces
+from node.http.request_log import Client, Record
 from node.http.server.binding import Address, Binding, Hosts, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
+from node.monitoring.log_output import LineWriter
 
 _log = logging.getLogger(__name__)
 
+_PEER_HEADER: Final = PEER_HEADER.lower().encode()
 _SETTLING_TURNS: Final = 8
 """Turns of the event loop in which a read that is being refused becomes idle. A full server accepts one
 connection in a turn, so this also limits the connections that are not counted yet."""
@@ -41,12 +47,15 @@ class APIServer:
     bindings: list[Binding]
     tls: ssl.SSLContext | None
     max_connections: int
+    peer_id: str = ""
+    """The peer that this server belongs to. It refuses a request that is meant for another one."""
+    log_file: LineWriter | None = None
     _app: ASGIApp = field(init=False)
     """Answers requests while the server runs."""
     _connections: dict[ClientStream, Connection] = field(default_factory=dict)
     _waiting: dict[ClientStream, float] = field(default_factory=dict)
     """Clients that the server waits for, and when it gives up. The longest wait is first."""
-    _accept_stream: Callable[[trio.abc.Stream], None] | None = None
+    _accept_stream: Callable[[Client, trio.abc.Stream], None] | None = None
     """Serves a libp2p stream while the server runs."""
     _has_started: trio.Event = field(default_factory=trio.Event)
     _read_places: ReadPlaces = field(init=False)
@@ -181,31 +190,32 @@ class APIServer:
                 )
             )
 
-    async def serve_stream(self, stream: trio.abc.Stream) -> None:
-        """Serve a libp2p stream that another machine opened, if the server runs.
+    async def serve_stream(self, stream: trio.abc.Stream, peer_id: str) -> None:
+        """Serve a libp2p stream that the peer ``peer_id`` opened, if the server runs.
 
         Returns at once. The server closes the stream.
         """
         if self._accept_stream is None:
             await trio.aclose_forcefully(stream)
         else:
-            self._accept_stream(stream)
+            self._accept_stream(Client(peer_id), stream)
 
     def _accept_batch_size(self) -> int:
         """Return a small part of the free connections, because new ones are counted with a delay."""
         return (self.max_connections - len(self._connections)) // 16
 
     async def _serve_socket(self, address: Address, stream: trio.SocketStream) -> None:
+        sender = _client_of(stream, address)
         if self.tls is None:
-            await self._serve("http", address, stream)
+            await self._serve("http", address, sender, stream)
         else:
             secured = trio.SSLStream(stream, self.tls, server_side=True, https_compatible=True)
-            await self._serve("https", address, secured)
+            await self._serve("https", address, sender, secured)
 
     async def _serve(
-        self, scheme: Scheme, address: Address | None, stream: trio.abc.Stream
+        self, scheme: Scheme, address: Address | None, sender: Client, stream: trio.abc.Stream
     ) -> None:
-        app: ASGIApp = self._answer
+        app: ASGIApp = partial(self._answer, sender)
         if not await self._make_room():
             busy = APIError(503, "too many requests at once", headers=RETRY_SOON)
             app = Failure.of(busy).response()
@@ -246,9 +256,24 @@ class APIServer:
             client.drop()
         return bool(clients)
 
-    async def _answer(self, scope: Scope, receive: Receive, send: Send) -> None:
-        scope["state"]["read_places"] = self._read_places
-        await self._app(scope, receive, send)
+    async def _answer(self, sender: Client, scope: Scope, receive: Receive, send: Send) -> None:
+        scope["state"].update(read_places=self._read_places, account=sender.account)
+        record = Record.begin(scope, sender, send, self.config)
+        try:
+            await self._app_for(scope)(scope, receive, record.send)
+        finally:
+            record.end(self.log_file)
+
+    def _app_for(self, scope: Scope) -> ASGIApp:
+        """Return the application, unless the request is for another peer, or only asks which peer this is."""
+        for name, value in scope["headers"]:
+            if name == _PEER_HEADER and self.peer_id:
+                if value != self.peer_id.encode():
+                    problem = "another peer answers at this address, so nothing was done"
+                    return Failure.of(APIError(421, problem)).response()
+                if scope["path"] == PEER_PATH:
+                    return Response(status_code=204)
+        return self._app
 
 
 class BatchListener(trio.abc.Listener[trio.SocketStream]):
@@ -278,6 +303,18 @@ class BatchListener(trio.abc.Listener[trio.SocketStream]):
     async def aclose(self) -> None:
         """Close the socket."""
         await self._listener.aclose()
+
+
+def _client_of(stream: trio.SocketStream, listening_at: Address) -> Client:
+    """Return who has connected. The kernel knows the account only while the client's socket is open."""
+    path, port = listening_at
+    try:
+        name = stream.socket.getpeername()
+    except OSError:  # The client has gone.
+        return Client("unknown")
+    if port is not None:
+        path = f"[{name[0]}]:{name[1]}" if ":" in name[0] else f"{name[0]}:{name[1]}"
+    return Client(path, account_of(stream.socket) if is_local(listening_at) else None)
 
 
 def _check_access(config: APIConfig, multiaddr: str, bound: Binding) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 import trio
+from starlette.types import Scope
 
 from node.account.space import GuardedBody
 from node.api.upload import Upload
@@ -22,6 +23,7 @@ from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject, with_error_line
 from node.http.option_changes import OptionChanges
+from node.http.request_log import note_subject
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car
@@ -55,11 +57,13 @@ class Uploader:
         content_type: str,
         body: BodyStream | Upload,
         changes: OptionChanges | None = None,
+        scope: Scope | None = None,
     ) -> AsyncGenerator[list[JSONObject]]:
         """Store the multipart ``body``, then yield a line for each file and folder.
 
         A line has ``name``, ``cid``, ``size`` and ``allocations``, and that of a CAR has ``bytes``, too.
         A line of progress has ``name``, ``bytes`` and a null ``cid``. A number that is zero is omitted.
+        The log's line about the HTTP request ``scope`` names the roots.
         """
         self._pins.check_may_write()
         # Users repair damaged copies with --keep-options, so that must work in a full cluster, too.
@@ -93,6 +97,7 @@ class Uploader:
                         item = await anext(items, None)
                 if may_heal and is_full and not all(map(self._pins.find, roots)):
                     await self._room.check(request.pin, is_local=request.is_local, waits=False)
+                note_subject(scope or {}, *map(cid_text, roots))
                 stored = await self._distribute(
                     request, roots, car if request.is_car else None, changes
                 )

@@ -76,6 +76,8 @@ class Rig:
     """Acts as the IPFS daemon. The default records the request, and sends ``response``."""
     response: bytes = OK
     is_down: bool = False
+    account: int = 0
+    """The user ID of the client."""
     received: list[bytes] = field(default_factory=list)
     _app: ASGIApp | None = None
     _nursery: trio.Nursery | None = None
@@ -85,7 +87,12 @@ class Rig:
         """Yield a connection to the proxy. No stream has a buffer."""
         self._app = self._app or self._build()
         stream, theirs = trio.testing.lockstep_stream_pair()
-        connection = Connection(ClientStream(theirs, {}), self._app, _config("{}").proxy, "http")
+
+        async def app(scope, receive, send):
+            scope["state"]["account"] = self.account  # The server does that for a real socket.
+            await self._app(scope, receive, send)
+
+        connection = Connection(ClientStream(theirs, {}), app, _config("{}").proxy, "http")
         async with trio.open_nursery() as self._nursery:
             self._nursery.start_soon(connection.run)
             yield stream

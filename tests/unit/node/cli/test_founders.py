@@ -37,8 +37,8 @@ def test_variable_keeps_a_new_peer_from_founding_alone(run: Run, folder: Folder)
     stored = StoredPeer.read(load_config(folder, {VARIABLE: f"{ONE},{TWO}"}), {})
 
     assert (None, (ONE, TWO)) == (stored.first_voters, stored.config.founders)
-    with pytest.raises(ConfigError, match=r"needs cluster\.secret"):
-        load_config(folder, {VARIABLE: f"{ONE},{TWO}", "CLUSTER_SECRET": ""})
+    with pytest.raises(ConfigError, match=r"founders: needs cluster\.secret"):
+        load_config(folder, {VARIABLE: f"{ONE},{TWO}"}, settings={"cluster.secret": ""})
 
 
 @pytest.mark.parametrize("name", ["CLUSTER_FOUNDERS", "CLUSTER_RAFT_FOUNDERS", VARIABLE[:-1]])

@@ -44,7 +44,7 @@ def test_new_secret_in_the_file_is_refused_while_the_variable_has_the_previous_o
         pytest.param(NEW, "", {PREVIOUS: ""}, [], id="revoked in both"),
         pytest.param(RANDOM, "", {SECRET: OLD}, [DIFFERENT], id="random secret of Go"),
         pytest.param("placeholder", "", {SECRET: OLD}, [DIFFERENT], id="placeholder"),
-        pytest.param(NEW, "", {SECRET: ""}, [DIFFERENT], id="empty variable"),
+        pytest.param(NEW, "", {SECRET: ""}, [], id="empty variable"),
         pytest.param(OLD, OLD, {SECRET: NEW}, [DIFFERENT], id="new secret in the variable"),
         pytest.param(NEW, "", {PREVIOUS: OLD}, [STAYS_VALID], id="revoked only in the file"),
         pytest.param(NEW, OLD, {PREVIOUS: ""}, [f"{PREVIOUS} overrides a different"], id="revoked"),

@@ -151,8 +151,9 @@ async def test_web_page_of_another_site_cannot_add_a_pin(
     ("origins", "methods", "status"),
     [
         ((_FOREIGN,), ("GET", "POST"), 200),
-        (("https://*.org",), ("POST",), 200),
-        (("*",), ("POST",), 200),
+        (("*://example.org",), ("POST",), 200),
+        (("https://*.org",), ("POST",), 403),
+        (("*",), ("POST",), 403),
         (("*",), ("GET",), 403),  # IPFS Cluster's default
         (("https://example.com",), ("POST",), 403),
         (("https://example.orgs",), ("POST",), 403),
@@ -169,7 +170,11 @@ async def test_a_web_page_may_add_a_pin_where_its_origin_and_the_method_are_allo
 
 @pytest.mark.parametrize(
     ("origins", "told"),
-    [((), None), ((_FOREIGN,), _FOREIGN), (("https://*.org",), _FOREIGN), (("*",), "*")],
+    [((), None), ((_FOREIGN,), _FOREIGN), (("*", _FOREIGN), _FOREIGN)]
+    + [
+        ((wildcard,), None)
+        for wildcard in ("*", "https://*", "https://*.org", "https://example.*", "*example.org")
+    ],
 )
 async def test_browsers_show_answers_only_to_pages_of_allowed_origins(
     tmp_path: Path, origins: tuple[str, ...], told: str | None
@@ -180,15 +185,45 @@ async def test_browsers_show_answers_only_to_pages_of_allowed_origins(
     assert told == answer.headers.get("access-control-allow-origin")
 
 
-async def test_pages_of_any_origin_never_read_with_the_users_password(tmp_path: Path) -> None:
-    """IPFS Cluster's defaults are both, and browsers then send no password."""
-    cors = {"cors_allowed_origins": ("*",), "cors_allow_credentials": True}
+@pytest.mark.parametrize(("wildcard", "told"), [("*", "*"), ("https://*", _FOREIGN)])
+async def test_pages_of_any_origin_read_only_with_a_password_of_their_own(
+    tmp_path: Path, wildcard: str, told: str
+) -> None:
+    """Without ``allow-credentials``, a browser does not use the password that it has remembered."""
+    cors = {"cors_allowed_origins": (wildcard,), "cors_allow_credentials": True}
+    headers = {"origin": _FOREIGN, "cookie": "a=b"}
 
-    async with api_client(FakeConsensus(), tmp_path, **cors) as client:
-        answer = await client.get("/id", headers={"origin": _FOREIGN, "cookie": "a=b"})
+    async with api_client(FakeConsensus(), tmp_path, basic_auth={"ann": "x"}, **cors) as client:
+        answer = await client.get("/id", headers=headers, auth=("ann", "x"))
+        probe = await client.get("/health", headers=headers)
 
-    assert "*" == answer.headers["access-control-allow-origin"]
+    assert told == answer.headers["access-control-allow-origin"]
     assert "access-control-allow-credentials" not in answer.headers
+    assert "access-control-allow-origin" not in probe.headers
+
+
+@pytest.mark.parametrize(("users", "told"), [(None, None), ({"ann": "x"}, "*")])
+async def test_wildcard_in_headers_needs_a_password(tmp_path: Path, users, told) -> None:
+    headers = {"Access-Control-Allow-Origin": ("*",)}
+
+    async with api_client(FakeConsensus(), tmp_path, basic_auth=users, headers=headers) as client:
+        answer = await client.get("/id", headers={"origin": _FOREIGN}, auth=("ann", "x"))
+
+    assert told == answer.headers.get("access-control-allow-origin")
+
+
+@pytest.mark.parametrize(
+    ("allowed", "origin"),
+    [
+        ("https://*.example.org", "https://a.example.org"),
+        ("http://localhost:*", "http://localhost:3000"),
+    ],
+)
+async def test_wildcard_within_a_site_needs_no_password(tmp_path: Path, allowed, origin) -> None:
+    async with api_client(FakeConsensus(), tmp_path, cors_allowed_origins=(allowed,)) as client:
+        answer = await client.get("/id", headers={"origin": origin})
+
+    assert origin == answer.headers["access-control-allow-origin"]
 
 
 async def test_cors_preflight_needs_no_password(tmp_path: Path) -> None:

@@ -268,9 +268,9 @@ async def test_only_named_origins_may_read_content(
     tmp_path: Path, method: str, path: str, settings: dict[str, object], told: str | None
 ) -> None:
     headers = {"origin": "https://a.example.org", "access-control-request-method": "GET"}
-    async with api_client(FakeConsensus(), tmp_path, **settings) as client:
-        content = await client.request(method, path, headers=headers)
-        other = await client.request(method, "/id", headers=headers)
+    async with api_client(FakeConsensus(), tmp_path, basic_auth={"ann": "x"}, **settings) as client:
+        content = await client.request(method, path, headers=headers, auth=("ann", "x"))
+        other = await client.request(method, "/id", headers=headers, auth=("ann", "x"))
 
     assert told == content.headers.get("access-control-allow-origin")
     assert "access-control-allow-origin" in other.headers

@@ -107,4 +107,4 @@ def test_recover_refuses_a_peer_without_data(run: Run, tmp_path: Path) -> None:
 def test_recover_refuses_a_folder_without_a_peer(run: Run, tmp_path: Path) -> None:
     ran = run("recover-cluster", "peers.json", "-c", str(tmp_path))
     assert 2 == ran.code
-    assert f"Run `raft-node init --ipfs managed -c {tmp_path}` first" in ran.err
+    assert f"Run `raft-node init -c {tmp_path}` first" in ran.err

@@ -105,4 +105,4 @@ def test_snapshot_restore_refuses_a_folder_without_a_peer(run: Run, tmp_path: Pa
     ran = run("snapshot", "restore", str(GO_SNAPSHOT), "-c", str(tmp_path))
 
     assert 2 == ran.code
-    assert f"Run `raft-node init --ipfs managed -c {tmp_path}` first" in ran.err
+    assert f"Run `raft-node init -c {tmp_path}` first" in ran.err

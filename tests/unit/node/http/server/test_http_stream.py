@@ -30,7 +30,7 @@ async def _opened(app: ASGIApp, folder: Path) -> AsyncIterator[tuple[HTTPStream,
     stop = trio.Event()
 
     async def serve(stream: RaftStream, _: PeerID) -> None:
-        await server.serve_stream(HTTPStream(stream))
+        await server.serve_stream(HTTPStream(stream), "peer")
 
     async with swarm_pair() as (one, two), trio.open_nursery() as nursery:
         await nursery.start(server.run, app, stop)

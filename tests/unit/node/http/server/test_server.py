@@ -208,7 +208,7 @@ async def test_libp2p_stream_is_served_like_a_connection(tmp_path: Path) -> None
     ours, theirs = trio.testing.memory_stream_pair()
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, echo, trio.Event())
-        await server.serve_stream(theirs)
+        await server.serve_stream(theirs, "peer")
         await ours.send_all(_GET + _GET)
         await ours.send_eof()
         answers = parse(await read_all(ours))
@@ -223,7 +223,7 @@ async def test_libp2p_stream_is_closed_while_the_server_does_not_run(tmp_path: P
     stop.set()
     for _ in range(2):
         ours, theirs = trio.testing.memory_stream_pair()
-        await server.serve_stream(theirs)
+        await server.serve_stream(theirs, "peer")
 
         assert b"" == await ours.receive_some()
         await server.run(echo, stop)
