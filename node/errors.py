@@ -105,6 +105,8 @@ class Cause(Flag):
     """The content does not fit within the limit of a managed Kubo, or above the floor of its disk."""
     TAKES_NO_BLOCKS = auto()
     """The member's store fetches content by itself."""
+    WITHHELD = auto()
+    """A member with a private Kubo gives no blocks to one that may publish them."""
     NO_CONNECTION = auto()
     SLOW_RAFT_DISK = auto()
     """The leader has seen that the member stores entries late."""

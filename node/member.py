@@ -18,6 +18,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.api.allocator import Allocator
 from node.blocks.admission import OfferAdmission
+from node.blocks.private_content import PrivateContent, network_of
 from node.blocks.serving import block_methods
 from node.blocks.sources import BlockSources
 from node.config import NodeConfig
@@ -159,6 +160,8 @@ class Member:
         # What this peer stores, and how much space it has.
         account = account_for(ipfs, lambda: space.totals)
         sources = BlockSources(own, consensus.peers, client)
+        self.network = network_of(ipfs, config.ipfs.managed)
+        private = PrivateContent(self.network, client, streams.connections_to)
         record = folder.store_pins if ipfs.is_store else folder.ipfs_pins
         tracker = tracker or IPFSTracker(
             consensus, ipfs, account, sources, config.tracker, peername=peername, record=record
@@ -218,6 +221,7 @@ class Member:
             ipfs,
             cordon,
             config.cluster,
+            private=private,
             space=space,
             parts=parts,
             candidates=candidates,
@@ -294,7 +298,8 @@ class Member:
             | directory.methods()
             | takeover.methods()
             | services.methods()
-            | block_methods(ipfs, parts.guard)
+            | block_methods(ipfs, private, parts.guard)
+            | private.methods()
             | OfferAdmission(ipfs, account, sources, folder.path).methods()
             | status_methods(consensus, tracker)
             | verify_method(tracker)

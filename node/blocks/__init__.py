@@ -8,6 +8,7 @@
 - ``upload_content`` reads the blocks of an upload. ``fan_out`` shares that read between the holders.
 - ``block_stream`` sends blocks to a holder, and stores them there.
 - ``serving`` hands out the blocks that a member asks for.
+- ``private_content`` decides which members get the blocks of a private Kubo.
 
 Invariants:
 

@@ -9,6 +9,7 @@ from typing import Final, Protocol
 import trio
 
 from keys.peer_id import PeerID
+from node.blocks.private_content import PrivateContent
 from node.errors import IPFSError, IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from node.ipfs.integrity import Flaw
@@ -33,14 +34,17 @@ class ReadGuard(Protocol):
         """Do as ``IPFSDaemon.read_checked``, but raise ``IPFSError`` for a block that kills the daemon."""
 
 
-def block_methods(ipfs: IPFSDaemon, guard: ReadGuard | None = None) -> dict[str, Method]:
+def block_methods(
+    ipfs: IPFSDaemon, private: PrivateContent, guard: ReadGuard | None = None
+) -> dict[str, Method]:
     """Return ``ReadBlocks`` by its name. A store without an IPFS daemon does not serve it."""
     places = trio.Semaphore(_SERVED_AT_ONCE)
 
-    async def serve(_caller: PeerID, request: BlocksRequest) -> BlocksReply:
+    async def serve(caller: PeerID, request: BlocksRequest) -> BlocksReply:
         if not ipfs.is_configured:
             return BlocksReply([False] * len(request.cids))
         with trio.move_on_after(SERVED_S):
+            await private.check(caller)
             async with places:
                 return await read_own(ipfs, request, guard)
         raise IPFSUnavailable("the IPFS daemon does not answer in time")

@@ -20,13 +20,13 @@ import trio
 
 from keys.peer_id import PeerID
 from node.blocks.serving import read_own
-from node.errors import IPFSError
+from node.errors import Cause, IPFSError
 from node.ipfs.car import Block
 from node.ipfs.daemon import IPFSDaemon
 from node.pinset.holders import is_holder
 from node.rpc.blocks import FULL_REPLY_BYTES, MAX_READ_BLOCKS, READ_BLOCKS, BlocksRequest
 from node.rpc.client import RpcClient
-from node.rpc.errors import MethodMissing, RpcError
+from node.rpc.errors import MethodMissing, RpcError, causes_of
 from pinstate.pin import Pin
 
 logger = logging.getLogger(__name__)
@@ -169,6 +169,8 @@ class BlockSources:
             source.hands_out = False
             return Reply(member, [Miss.UNABLE])
         except (RpcError, IPFSError, trio.TooSlowError) as error:
+            if Cause.WITHHELD in causes_of(error):
+                return Reply(member, [Miss.UNABLE], str(error)[:300])
             logger.debug("%s has sent no blocks: %r", member, error)
             source.pace(math.inf)
             return Reply(member, [Miss.SILENT], str(error)[:200])

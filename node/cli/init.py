@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -21,7 +22,10 @@ if TYPE_CHECKING:
     from node.config import NodeConfig
     from node.maintenance.folder_setup import NewPeer
 
-_READERS: Final = "whoever knows a CID, unless that daemon is private (see --ipfs managed)"
+_READERS: Final = "whoever knows a CID, unless that daemon is private"
+_NEW_USER: Final = (
+    "of the user `owner`, in service.json, because this system cannot tell a client's account"
+)
 
 
 @click.command("init")
@@ -83,19 +87,19 @@ _READERS: Final = "whoever knows a CID, unless that daemon is private (see --ipf
 @click.option(
     "--ipfs",
     metavar="managed|none|MULTIADDR",
-    help='HTTP API of the IPFS daemon that holds the content; "managed" lets the peer run its own Kubo, '
-    'and "none" stores nothing [/ip4/127.0.0.1/tcp/5001].',
+    help='HTTP API of your own Kubo, which is to hold the content. With "managed", the peer runs a Kubo '
+    'itself, and with "none" it stores nothing [managed].',
 )
 @click.option(
     "--ipfs-network",
     type=click.Choice(["private", "public"]),
-    help="With --ipfs managed: only the members' Kubos, or the public IPFS network [private].",
+    help="For a managed Kubo: only the members' Kubos, or the public IPFS network [private].",
 )
 @click.option(
     "--consensus",
     type=click.Choice(["raft", "crdt"]),
     metavar="raft",
-    help="No effect; accepted because ipfs-cluster-service has it.",
+    help="As in ipfs-cluster-service. The default of --ipfs is then Go's: /ip4/127.0.0.1/tcp/5001.",
 )
 @click.option(
     "--datastore",
@@ -110,7 +114,7 @@ _READERS: Final = "whoever knows a CID, unless that daemon is private (see --ipf
     "--force",
     "-f",
     is_flag=True,
-    help="Replace the configuration; keep identity, secret, API passwords and a managed Kubo.",
+    help="Replace the configuration; keep identity, secret, API passwords and the choice of Kubo.",
 )
 @click.argument("source", required=False, metavar="")
 @folder_options
@@ -137,8 +141,8 @@ def init_command(
 ) -> None:
     """Create the folder of a new peer: identity, cluster secret and service.json.
 
-    Begin with `raft-node init --ipfs managed`: the peer then runs its own Kubo, the IPFS daemon, and
-    downloads it if necessary. Without --ipfs, the peer needs a Kubo that you run yourself.
+    The peer runs its own Kubo, the IPFS daemon, in a private network of the members. It downloads Kubo
+    if necessary.
 
     Without --founders, --join, --wait or --peers, the peer starts as a cluster of one.
 
@@ -149,12 +153,12 @@ def init_command(
     prints when it starts. It asks for the cluster's secret. With --force, it asks only in a terminal,
     and an empty answer keeps the folder's secret.
 
-    To start a new cluster beside Go peers, run `raft-node init` on each machine, which prints its
-    peer ID. Then run it again on each with --force, --custom-secret and --peers. Use the same secret
-    on all machines, and name all other peers.
+    To start a new cluster beside Go peers, run `raft-node init --ipfs ADDRESS` on each machine, which
+    prints its peer ID. Then run it again on each with --force, --custom-secret and --peers.
+    Use the same secret on all machines, and name all other peers.
 
-    The CLUSTER_... variables are saved, also CLUSTER_ID with CLUSTER_PRIVATEKEY. An empty
-    CLUSTER_SECRET means a cluster without a secret.
+    The CLUSTER_... variables are saved, also CLUSTER_ID with CLUSTER_PRIVATEKEY. In a new folder, an empty
+    CLUSTER_SECRET means a cluster without a secret, which needs --ipfs or --ipfs-network.
     """
     from node.config import load_config
     from node.config.sections.proxy import PROXY_LISTEN
@@ -183,6 +187,7 @@ def init_command(
         pinning_listen_multiaddrs=_addresses(pinning_listen),
         ipfs_multiaddr="" if ipfs == "none" else ipfs,
         ipfs_network=ipfs_network,
+        is_like_go=bool(consensus) or Path(sys.argv[0]).name == "ipfs-cluster-service",
         environ={**(_random_ports() if randomports else {}), **os.environ},
         is_rewritten=force,
         settings={
@@ -220,6 +225,7 @@ def init_command(
             "secret": _describe_secret(secret, is_kept=keeps_secret, is_shared=needs_secret),
             "content": config.ipfs.summary,
             **({"readers": _READERS} if is_ordinary_kubo else {}),
+            **({"password": _NEW_USER} if made.has_new_password else {}),
             "next": folder.command("daemon") if options.config else "raft-node daemon",
         }
     )
@@ -302,6 +308,8 @@ def _read_secret(*, is_asked: bool, is_needed: bool, can_keep: bool) -> str | No
     The secret is never an argument, which other users could read.
     """
     given = os.environ.get("CLUSTER_SECRET")
+    if can_keep:  # A script's unset variable must not remove the folder's secret.
+        given = given or None
     if given or (not is_asked and (given is not None or not is_needed)):
         return given
     has_terminal = sys.stdin is not None and sys.stdin.isatty()

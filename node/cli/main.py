@@ -83,7 +83,7 @@ class LazyGroup(click.Group):
 def cli(_options: Options) -> None:
     """Run and manage Python peers of an IPFS Cluster with Raft consensus.
 
-    To start, run `raft-node init --ipfs managed` and then `raft-node daemon`. That peer runs its own
+    To start, run `raft-node init` and then `raft-node daemon`. That peer runs its own
     IPFS daemon. The other commands ask that peer, or the one given with --host.
     """
 

@@ -169,7 +169,7 @@ def restore_command(options: Options, *, snapshot: Path) -> None:
 
     FILE is from `raft-node snapshot save`, or a folder such as
     raft/snapshots/2-1731-1763890000000 of a Python or Go peer. Create the new peer's folder with
-    `raft-node init --ipfs managed` first. This peer becomes the only member. Add other peers as usual.
+    `raft-node init` first. This peer becomes the only member. Add other peers as usual.
     Then run `raft-node pin repair`, because the pins are still allocated to the old members.
 
     Do not add peers that still have Raft data of the old cluster: their pins could differ. Empty

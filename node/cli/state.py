@@ -226,7 +226,7 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
         fields["next"] = start
     fields["to join"] = (
         f"another cluster, run `{options.folder().command('init --force --join ADDRESS')}` before "
-        "the daemon starts. If that cluster's content is private, add `--ipfs managed`"
+        "the daemon starts"
     )
     if backup:
         fields["content"] = (

@@ -10,6 +10,7 @@ from typing import Final
 
 from keys.peer_id import PeerID
 from node.consensus.interface import ServedConsensus
+from node.rpc.ipfs_network import IPFS_NETWORK
 from node.rpc.methods import (
     ADD_NON_VOTER,
     ADD_PEER,
@@ -30,7 +31,15 @@ from pinstate.log_op import LogOp
 from raft_over_libp2p.errors import MalformedMessage
 
 _OPEN: Final = frozenset(
-    {CLUSTER_ID, CLUSTER_ID_STREAM, CLUSTER_VERSION, FOUNDER_REPORT, NON_VOTERS, WAIT_FOR_SYNC}
+    {
+        CLUSTER_ID,
+        CLUSTER_ID_STREAM,
+        CLUSTER_VERSION,
+        FOUNDER_REPORT,
+        IPFS_NETWORK,
+        NON_VOTERS,
+        WAIT_FOR_SYNC,
+    }
 )
 """Every peer may call these; the other methods need a trusted peer."""
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import trio
 
+from node.blocks.private_content import PrivateContent
 from node.config.folder import Folder
 from node.config.settings import ClusterConfig
 from node.consensus import Consensus
@@ -74,6 +75,7 @@ class ContentParts:
         cordon: Cordon,
         config: ClusterConfig,
         *,
+        private: PrivateContent,
         space: IPFSSpace,
         parts: TrackerParts,
         candidates: Callable[[], Candidates],
@@ -139,7 +141,9 @@ class ContentParts:
             marker=Folder(scratch).collected if scratch else None,
         )
         self.call_groups = groups = CallGroups(CALL_FAILED)
-        delivery = partial(Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups)
+        delivery = partial(
+            Delivery, consensus.peer_id, trackers, ipfs, client, directory, groups, private
+        )
         self.early_pins = early_pins = EarlyPins(consensus, client, ipfs, parts.upload_pins)
         self.uploads = Uploads(
             consensus,
@@ -158,6 +162,7 @@ class ContentParts:
             trackers,
             ipfs,
             directory,
+            private,
             delivery,
             self.counter,
             parts.kills_daemon,

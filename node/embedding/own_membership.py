@@ -30,6 +30,7 @@ from node.peers.join import Joiner
 from node.peers.leaving import Outcome, is_confirmed_member, leave
 from node.peers.returning import Return
 from node.rpc.client import RpcClient
+from node.rpc.ipfs_network import IPFSNetwork
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from raft_over_libp2p.host import PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
@@ -49,8 +50,10 @@ class OwnMembership:
         note: AbsenceNote,
         founders: Founders | None = None,
         *,
+        network: IPFSNetwork,
         join_patience_s: float = 0.0,
     ) -> None:
+        self._network = network
         self._join_patience_s = join_patience_s
         self._stored = stored
         self._config = stored.config
@@ -67,7 +70,7 @@ class OwnMembership:
         """Join or rejoin the cluster if necessary. Return when nothing is left to do.
 
         Raises:
-            NodeError: no member added this new peer.
+            NodeError: no member added this new peer, or its Kubo does not match the members'.
             HistoryUnproven: this peer left its cluster, and must replace its Raft log to rejoin.
             StorageError: the absence note cannot be used.
 
@@ -106,7 +109,9 @@ class OwnMembership:
         # A peer that has lost its state asks all members, because the one that first added it may be gone.
         has_lost_state = self._consensus.status().has_lost_state
         is_non_voter = config.is_non_voter or bool(self.founders and self.founders.is_non_voter)
-        joiner = self._joiner(asks_all=has_lost_state, is_non_voter=is_non_voter)
+        joiner = self._joiner(
+            asks_all=has_lost_state, is_non_voter=is_non_voter, network=self._network
+        )
         if config.join_multiaddrs or self.founders:
             self.note.write(Absence(is_non_voter=is_non_voter))
             await joiner.join()
@@ -122,7 +127,9 @@ class OwnMembership:
         connected = partial(connected_peers, self._swarm)
         await Return(self._consensus, self._client, self.note, joiner, connected).run()
 
-    def _joiner(self, *, asks_all: bool, is_non_voter: bool) -> Joiner:
+    def _joiner(
+        self, *, asks_all: bool, is_non_voter: bool, network: IPFSNetwork | None = None
+    ) -> Joiner:
         members = list(self._config.join_multiaddrs)
         if asks_all:
             members += self._stored.peerstore.without(str(self._consensus.peer_id)).lines()
@@ -137,5 +144,6 @@ class OwnMembership:
             is_non_voter=is_non_voter,
             listed=self.founders.members if self.founders else None,
             config=self._config.consensus,
+            network=network,
             patience_s=self._join_patience_s,
         )

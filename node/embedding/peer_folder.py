@@ -174,7 +174,7 @@ def _create(
 ) -> None:
     if (_JOIN in settings or FOUNDERS in settings) and not secret_hex:
         raise ConfigError(_SOURCE, "secret", "a new peer needs the secret of the cluster to join")
-    # A store must not use an IPFS daemon that happens to run at the default address.
+    # A store takes the place of Kubo, so the peer starts none.
     ipfs = "" if has_store else None
     create_folder(
         folder, NewPeer(secret_hex=secret_hex or None, ipfs_multiaddr=ipfs, settings=settings)

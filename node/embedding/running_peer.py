@@ -154,6 +154,7 @@ async def run_peer(
             member.events,
             note,
             member.founders,
+            network=member.network,
             join_patience_s=join_patience_s,
         )
         running = RunningPeer(

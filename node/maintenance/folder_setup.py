@@ -9,6 +9,7 @@ import json
 import logging
 import os
 import re
+import secrets
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
@@ -20,7 +21,8 @@ from typing import Final
 from keys.cluster_secret import ClusterSecret
 from keys.errors import InvalidIdentity
 from keys.identity import Identity
-from node.config import load_config
+from node.accounts import can_tell_accounts
+from node.config import NodeConfig, load_config
 from node.config.file_status import exists, is_symlink
 from node.config.folder import Folder
 from node.config.folder_access import explain
@@ -30,6 +32,7 @@ from node.config.sections.content import IPFSHTTP, MANAGED
 from node.config.sections.proxy import IPFSPROXY, PROXY_LISTEN
 from node.config.service_json import ServiceJSON
 from node.config.settings import IPFS_NETWORK
+from node.config.users import API_USERS
 from node.config.values import from_environment, is_unset
 from node.errors import ConfigError, FolderError, NodeError
 from node.kubo.repository import set_up
@@ -47,6 +50,9 @@ NO_SECRET_WARNING: Final = (
     "then read, add and remove all pins. Set cluster.secret, or close that port to other machines with "
     "a firewall"
 )
+_KUBO_VARIABLE: Final = "CLUSTER_IPFSHTTP_NODEMULTIADDRESS"
+_AUTH_VARIABLE: Final = "CLUSTER_IPFSHTTP_AUTHSECRET"
+_NETWORK_VARIABLE: Final = "CLUSTER_RAFTNODE_IPFSNETWORK"
 _TEMPORARY_PREFIX: Final = ".init-"
 _TEMPORARY_FILE: Final = re.compile(r"identity\.json|service\.json|\.service\.json\.\d+\.tmp")
 
@@ -72,6 +78,8 @@ class NewPeer:
     """Of the pinning service API; () to serve none."""
     ipfs_multiaddr: str | None = None
     """The HTTP API of this peer's IPFS daemon, or ``managed``; "" if it has none."""
+    is_like_go: bool = False
+    """Whether a script for ``ipfs-cluster-service`` creates the peer. Its default Kubo is then Go's."""
     ipfs_network: str | None = None
     """``private`` or ``public``, for a managed Kubo."""
     settings: Mapping[str, JSONValue] = field(default_factory=dict)
@@ -91,6 +99,7 @@ class CreatedPeer:
     members: list[str]
     """The peer IDs of the first voters, this one first; empty if the peer joins a cluster."""
     unsaved_variables: tuple[str, ...] = ()
+    has_new_password: bool = False
 
 
 def create_folder(
@@ -108,7 +117,7 @@ def create_folder(
     """
     check_unused(folder, peer)
     earlier = _earlier_settings(folder)
-    peer = _keeping_kubo(folder, peer, earlier)
+    peer = _with_kubo(folder, peer, earlier)
     stored = _stored_identity(folder, earlier)
     first = stored or peer.identity or Identity.generate()
     identity = identity_of_environment(peer.environ, lambda: first) or first
@@ -306,19 +315,40 @@ def _earlier_settings(folder: Folder) -> ServiceJSON | None:
     return None
 
 
-def _keeping_kubo(folder: Folder, peer: NewPeer, earlier: ServiceJSON | None) -> NewPeer:
-    """Keep a managed Kubo unless ``peer`` names a daemon. The default one may publish the content."""
-    was_managed, network = os.path.lexists(folder.kubo / "repo"), None
-    if earlier is not None:
-        was_managed = earlier.table(IPFSHTTP.path).get("node_multiaddress") == MANAGED
-        is_public = earlier.table(("consensus", "raft_node")).get("ipfs_network") == "public"
-        network = "public" if is_public else None
-    if not was_managed or peer.ipfs_multiaddr is not None:
-        return peer
+def _with_kubo(folder: Folder, peer: NewPeer, earlier: ServiceJSON | None) -> NewPeer:
+    """Return ``peer`` with the Kubo that it names, else with the folder's, else with a managed one."""
+    named = peer.settings.get(f"{IPFSHTTP.name}.node_multiaddress", peer.ipfs_multiaddr)
+    defaults: dict[str, JSONValue] = {}
+    if named is None and earlier is not None:
+        defaults = {
+            _KUBO_VARIABLE: earlier.table(IPFSHTTP.path).get("node_multiaddress"),
+            _AUTH_VARIABLE: earlier.table(IPFSHTTP.path).get("auth_secret"),
+            _NETWORK_VARIABLE: earlier.table(("consensus", "raft_node")).get("ipfs_network"),
+        }
+    elif named is None:
+        has_auth = peer.settings.get(f"{IPFSHTTP.name}.auth_secret") or peer.environ.get(
+            _AUTH_VARIABLE
+        )
+        is_for_other_kubo = peer.is_like_go or has_auth or exists(folder.ipfs_pins)
+        if os.path.lexists(folder.kubo / "repo") or not is_for_other_kubo:
+            defaults = {_KUBO_VARIABLE: MANAGED}
+    # The setting records the operator's choice. Without it, the peer joins only a private cluster.
+    if (peer.environ.get(_KUBO_VARIABLE) if named is None else named) == MANAGED:
+        defaults[_NETWORK_VARIABLE] = defaults.get(_NETWORK_VARIABLE) or "private"
     # As variables, these values give way to all that the operator has set.
-    kept = {"CLUSTER_IPFSHTTP_NODEMULTIADDRESS": MANAGED}
-    kept |= {"CLUSTER_RAFTNODE_IPFSNETWORK": network} if network else {}
-    return replace(peer, environ={**kept, **peer.environ})
+    variables = {name: value for name, value in defaults.items() if isinstance(value, str)}
+    return replace(peer, environ={**variables, **peer.environ})
+
+
+def _add_password(service: ServiceJSON, config: NodeConfig) -> bool:
+    """Add a user if the APIs could not recognise the peer's own account. Tell whether one was added."""
+    apis = config.api, config.pinning_service, config.proxy
+    has_rule = config.api.is_open or any(api.users for api in apis)
+    if has_rule or not config.api.is_for_owner or can_tell_accounts():
+        return False
+    service.update({API_USERS: {"owner": {"password": secrets.token_hex(16), "role": "admin"}}})
+    service.write()
+    return True
 
 
 def _write(
@@ -369,6 +399,7 @@ def _write(
         own,
         list(dict.fromkeys((own, *config.init_peerset))) if config.is_bootstrapped else [],
         tuple(name for name in peer.environ if name.startswith("CLUSTER_") and name not in saved),
+        _add_password(service, config),
     )
 
 

@@ -6,6 +6,7 @@ from typing import Final
 import trio
 
 from keys.peer_id import PeerID
+from node.config.settings import ALLOW_PUBLIC_KUBOS
 from node.kubo.settings import key_fingerprint
 from node.kubo.supervisor import ManagedKubo, reportable
 from node.manual_pages import page_for_clients
@@ -26,6 +27,7 @@ def kubo_report(kubo: ManagedKubo | None) -> KuboReport | None:
         restart_cause=kubo.last_error if is_recent and kubo.is_ready else "",
         sync_error=reportable(kubo.durability.error),
         past_sync_error=reportable(kubo.durability.past_error) if kubo.is_ready else "",
+        withholds=kubo.config.is_private and not kubo.config.allows_public_kubos,
     )
 
 
@@ -45,7 +47,8 @@ def kubo_notes(
     if public := networks.pop("", []):
         yield f"in the public IPFS network, where whoever knows a CID can read it: {_names(public)}"
     if networks:
-        yield from _private_notes(members, list(networks.values()))
+        withholding = [member for member, report in managed if report.withholds]
+        yield from _private_notes(members, list(networks.values()), withholding)
     if any(member["ipfs"] in {"down", "full"} for member, _ in managed):
         yield f"to repair a managed Kubo or to give it room, see {page_for_clients('docs/guide/storage.md')}"
     for member, report in managed:
@@ -59,7 +62,9 @@ def kubo_notes(
 
 
 def _private_notes(
-    members: Sequence[MemberView], networks: Sequence[Sequence[MemberView]]
+    members: Sequence[MemberView],
+    networks: Sequence[Sequence[MemberView]],
+    withholding: Sequence[MemberView],
 ) -> Iterator[str]:
     inside = {member["id"] for network in networks for member in network}
     others = [each for each in members if each["id"] not in inside and each["ipfs"] != "none"]
@@ -75,6 +80,11 @@ def _private_notes(
         yield "all holders are in a private IPFS network"
     if outside:
         yield f"without a private managed Kubo, so their copies may be public: {_names(outside)}"
+    if outside and withholding:
+        yield (
+            f"members with other Kubos get no content from {_names(withholding)}; to allow that, set "
+            f"{ALLOW_PUBLIC_KUBOS} there"
+        )
     if unknown:
         yield f"the IPFS network of these members is not known: {_names(unknown)}"
 

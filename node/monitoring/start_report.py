@@ -5,6 +5,7 @@ from typing import TypeAlias
 
 from node.config import NodeConfig
 from node.config.overrides import override_warnings
+from node.config.sections.content import IPFS_API
 from node.consensus import Consensus
 from node.monitoring.events import Events
 from node.swarm.addresses import SwarmAddresses
@@ -75,8 +76,6 @@ def _proxy_warnings(config: NodeConfig) -> Iterator[str]:
             "the IPFS proxy has no password: whoever can connect to it may change pins, and controls "
             "the IPFS daemon"
         )
-    elif config.ipfs.managed and proxy.listen_multiaddrs and not proxy.users:
-        yield "the IPFS proxy has no password: through it, other users can control the managed Kubo"
     if proxy.listen_multiaddrs and not target.startswith(config.ipfs.node_multiaddr):
         yield (
             f"the IPFS proxy passes commands such as cat to {target}, but this peer stores content "
@@ -94,9 +93,9 @@ def _report_how_to_join(
         if is_loopback(best)
         else "another machine"
     )
-    flags = ""
-    # With an ordinary Kubo, a new member would publish the content.
     if kubo := config.ipfs.managed:
-        flags = "--ipfs managed " + ("" if kubo.is_private else "--ipfs-network public ")
+        flags = "" if kubo.is_private else "--ipfs-network public "
+    else:  # The default, a private Kubo, could fetch nothing from this peer's.
+        flags = f"--ipfs {IPFS_API if config.ipfs.node_multiaddr else 'none'} "
     report("to join", f"raft-node init {flags}--join {best}")
     report("", f"run this on {machine}. It asks for the cluster secret, which is {secret_location}")

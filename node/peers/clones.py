@@ -138,7 +138,7 @@ class CloneCheck:
             "To make a separate cluster with the same pins "
             f"(see {page_path('docs/guide/recover.md')}), run:\n"
             f"  {self._folder.command('state export -f pins.json')}\n"
-            "  raft-node init --ipfs managed -c NEW_FOLDER\n"
+            "  raft-node init -c NEW_FOLDER\n"
             "  raft-node state import pins.json --replication -1 -c NEW_FOLDER\n"
             f"If this folder is the real member, stop the other process for good, and delete {self._mark}"
         )

@@ -29,10 +29,12 @@ from node import limits
 from node.config.peer_multiaddr import split_peer_address
 from node.consensus_config import ConsensusConfig
 from node.errors import Cause, NodeError
+from node.peers.kubo_match import check_kubos
 from node.peers.removal_proof import is_removed, non_voters_of
 from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.errors import MethodMissing, RemoteError, RpcError
+from node.rpc.ipfs_network import IPFSNetwork
 from node.rpc.limits import served_timeout_s
 from node.rpc.methods import ADD_NON_VOTER, CLUSTER_ID, CLUSTER_PEER_ADD, LOG_ADD_PEER
 from node.rpc.peer_description import PeerDescription
@@ -86,17 +88,20 @@ class Joiner:
         listed: Callable[[], Sequence[str]] | None = None,
         config: ConsensusConfig | None = None,
         patience_s: float = 0.0,
+        network: IPFSNetwork | None = None,
     ) -> None:
         """Ask ``members`` (full multiaddrs) in turn, and ``report`` the progress to the operator.
 
         ``listed`` returns further members, which may change between two attempts. ``config`` has the
         timeouts. The peer gives up after ``JOIN_GIVE_UP_S``, or after ``patience_s`` if that is longer.
+        With ``network``, it joins only members whose Kubos match its own.
         """
         config = config or ConsensusConfig()
         self._dial_s = config.dial_timeout_s
         self._call_s = served_timeout_s(config.network_timeout_s) + _ANSWER_S
         self._give_up_s = max(limits.JOIN_GIVE_UP_S, patience_s)
         self._listed = listed
+        self._network = network
         self._swarm = swarm
         self._client = client
         self._members = members
@@ -209,6 +214,9 @@ class Joiner:
             self.report(f"this peer is already a member, says {description.peername or peer}")
             await self._connect_to_all(description)  # A Go leader may not find this peer otherwise.
             return
+        if self._network:
+            members = dict.fromkeys((peer, *map(PeerID.parse, description.cluster_peers)))
+            await check_kubos(self._network, self._client, list(members))
         await self._confirm(description)
         if own := best_address(self._own, towards=address):
             try:

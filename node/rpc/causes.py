@@ -32,6 +32,7 @@ _TEXTS: Final = {
     Cause.PROMISED: "until other uploads have ended",
     Cause.NO_ROOM: "the managed Kubo has no room",
     Cause.TAKES_NO_BLOCKS: "this member's store takes no blocks",
+    Cause.WITHHELD: "private content is withheld",
     Cause.NO_CONNECTION: "cannot connect",
     Cause.SLOW_RAFT_DISK: "^the disk seems slow",
     Cause.FULL_IPFS_DISK: "^the IPFS disk is full",

@@ -109,6 +109,8 @@ class KuboReport:
     """Why a sync of its blocks has failed. Kubo takes no pins until it is restarted."""
     past_sync_error: Annotated[str, msgspec.Meta(max_length=1024)] = ""
     """That error after the restart. Kubo then syncs by itself, until its peer restarts."""
+    withholds: bool = False
+    """Whether members with other Kubos get none of its blocks."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

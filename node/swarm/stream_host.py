@@ -51,6 +51,10 @@ class SwarmStreams:
         """Tell whether the host has a connection to ``peer``."""
         return self._adapter.is_connected(ServerID(str(peer)))
 
+    def connections_to(self, peer: PeerID) -> frozenset[object]:
+        """Return the open connections to ``peer``, for a caller that must notice a new one."""
+        return self._adapter.connections_to(ServerID(str(peer)))
+
     def protocols(self, peer: PeerID) -> Collection[str]:
         """Return the protocols that ``peer`` announced; none before its first identify."""
         return self._adapter.protocols(ServerID(str(peer)))

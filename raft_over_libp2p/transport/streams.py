@@ -377,6 +377,10 @@ class HostAdapter:
         except PeerUnreachable:
             return False
 
+    def connections_to(self, peer: ServerID) -> frozenset[object]:
+        """Return the open connections to ``peer``, for a caller that must notice a new one."""
+        return frozenset(each for each in self._connections(peer) if not each.is_closed)
+
     async def connect(self, peer: ServerID, timeout_s: float) -> None:
         """Connect to ``peer`` unless it is connected.
 

@@ -28,6 +28,7 @@ import trio
 
 from keys.peer_id import PeerID
 from node import limits
+from node.blocks.private_content import PrivateContent
 from node.blocks.upload_content import UploadContent
 from node.consensus import Consensus
 from node.consensus.interface import pinset_of
@@ -117,6 +118,7 @@ class BlockPushes:
     _trackers: MemberTrackers
     _ipfs: IPFSDaemon
     _directory: Directory
+    _private: PrivateContent
     _delivery_of: Callable[[UploadContent], Delivery]
     _counter: CopyCounter
     _kills_daemon: Callable[[bytes], bool]
@@ -203,6 +205,7 @@ class BlockPushes:
         holder.backlog_pins, holder.index = 0, self._consensus.raft.applied_index
         try:
             is_watched = self._may_lack(peer) and await self._is_apart(peer)
+            is_watched = is_watched and await self._private.may_get_blocks(peer)
             lacks = await self._lacks(peer, holder) if is_watched else {}
             for cid in holder.lacks:
                 if cid not in lacks:

@@ -43,6 +43,7 @@ from node import limits
 from node.blocks.admission import OFFER, Offer
 from node.blocks.block_stream import BLOCK_S, Parcel, send_parcels
 from node.blocks.fan_out import Batches, FanOut
+from node.blocks.private_content import PrivateContent
 from node.blocks.upload_content import AlteredBlock, Block, UploadContent
 from node.content.members.member_trackers import MemberTrackers
 from node.content.members.receivers import absent_at
@@ -67,7 +68,7 @@ FAILED_SPARE_HOLDER_S: Final = 0.25
 """How long to wait for a spare holder's first response if it or its IPFS daemon was last seen down."""
 BATCHES_AT_ONCE: Final = 2
 """The unacknowledged batches of one holder. One travels while the holder stores the other."""
-_FULL: Final = Cause.NO_ROOM | Cause.NO_SPACE
+_LASTING: Final = Cause.NO_ROOM | Cause.NO_SPACE | Cause.WITHHELD
 _HASH: Final = attrgetter("hash")
 _STREAM_PAUSES: Final = Backoff(0.1, limits.MAX_STATUS_PAUSE_S)
 """After a stream to a working holder broke. A peer resets streams while it serves too many."""
@@ -135,6 +136,7 @@ class Delivery:
     _client: RpcClient
     _directory: Directory
     _groups: CallGroups
+    _private: PrivateContent
     content: UploadContent
 
     def __post_init__(self) -> None:
@@ -197,7 +199,8 @@ class Delivery:
         Return those that succeeded, or raise ``TooFewCopies``. ``work`` may raise ``GaveUp``.
 
         Before its commit, a pin for everywhere needs only one holder, because the working members are
-        counted afterwards. But a full member will still be full then, so its refusal counts at once.
+        counted afterwards. But a member that is full, or may not get private content, counts at once,
+        because that will not change until then.
         """
         holders = [self.recipient(peer) for peer in peers]
         done: list[PeerID] = []
@@ -216,8 +219,8 @@ class Delivery:
             ended.release()
 
         def copies() -> int:
-            is_any_full = any(causes_of(error) & _FULL for error in failed.values())
-            if needed < 0 and is_before_commit and not is_any_full:
+            is_lasting = any(causes_of(error) & _LASTING for error in failed.values())
+            if needed < 0 and is_before_commit and not is_lasting:
                 return 1
             working = self._daemons(p for p in peers if not isinstance(failed.get(p), _NoDaemon))
             return needed_everywhere(working) if needed < 0 else max(1, needed)
@@ -383,13 +386,15 @@ class Delivery:
         parcel = Parcel([block.encoded for block in batch], note_progress)
         # The holder may be a Go peer, so only blocks with the same hash function share a stream.
         kind, size_bytes = (BLOCK_STREAM, holder.peer, batch[0].hash), sum(map(len, parcel.blocks))
-        send = partial(send_parcels, self._client, holder.peer)
+        send = partial(self._send_parcels, holder.peer)
         give_up_at = trio.current_time() + BLOCK_S
         for pause_s in _STREAM_PAUSES:
             try:
                 is_shared = self.shares_calls(holder.peer)
                 if not (is_shared and await self._groups.join(kind, send, parcel, size_bytes)):
                     await send([parcel])
+            except IPFSError as error:
+                raise GaveUp(str(error), error.causes) from error
             except RpcError as error:
                 await self.probe(holder)
                 if Cause.TAKES_NO_BLOCKS in error.causes:
@@ -399,6 +404,10 @@ class Delivery:
             else:
                 return
             await trio.sleep(pause_s)
+
+    async def _send_parcels(self, peer: PeerID, parcels: Sequence[Parcel]) -> list[bool]:
+        await self._private.check(peer)
+        return await send_parcels(self._client, peer, parcels)
 
 
 def _spare_wait_s(holders: Sequence[Recipient], asked: Iterable[Recipient]) -> float:

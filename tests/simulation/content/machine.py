@@ -68,7 +68,11 @@ class Process:
         self._files = machine.files
         watermark = 0 if machine.is_go else cluster.config.cluster.gc_watermark
         managed = KuboConfig(
-            folder=Folder(machine.folder), is_private=True, secret_hex="", listen_multiaddrs=()
+            folder=Folder(machine.folder),
+            is_private=True,
+            secret_hex="",
+            listen_multiaddrs=(),
+            allows_public_kubos=not all(each.is_managed for each in cluster.machines),
         )
         self._config = replace(
             cluster.config,

@@ -91,6 +91,10 @@ class Host(NoAddresses):
         other.start_task(other._handlers[protocol_id], _Stream(far, other, self), self.peer)
         return _Stream(near, self, other)
 
+    def connections_to(self, peer: PeerID) -> frozenset[object]:
+        other = self.network.hosts.get(peer)
+        return frozenset([other] if other and self.reaches(other) else [])
+
     # -- SwarmAddresses
 
     async def reach(self, peer: PeerID, _multiaddr: bytes | None, **_: float) -> None:

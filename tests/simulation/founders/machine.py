@@ -23,6 +23,7 @@ from node.peers.founder_calls import FounderCalls
 from node.peers.founders import Founders
 from node.peers.places import Places
 from node.rpc.client import RpcClient
+from node.rpc.ipfs_network import IPFSNetwork
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import Peerstore, SwarmAddresses
@@ -214,7 +215,7 @@ class Process:
         membership = OwnMembership(
             SimpleNamespace(config=config, peerstore=Peerstore({})),
             self, addresses, consensus, client, SimpleNamespace(add=self._say),
-            AbsenceNote(self._files, _RAFT), founders,
+            AbsenceNote(self._files, _RAFT), founders, network=IPFSNetwork("none"),
         )  # fmt: skip
         methods = member_methods(consensus, self, addresses, describe, _CONFIG) | founders.methods()
         self._host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)

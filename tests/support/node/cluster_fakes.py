@@ -46,6 +46,7 @@ from raft_over_libp2p.raft.status import RaftStatus
 from raft_over_libp2p.types import Configuration
 from tests.support.node.accounts import account_of
 from tests.support.node.fakes import A, B, C, FakeConsensus
+from tests.support.node.private_content import NOT_PRIVATE
 
 OWN, OTHER, THIRD = (PeerID.parse(text) for text in (B, C, A))
 ROOMY = RepoStat(size_bytes=0, max_bytes=10**12)
@@ -508,6 +509,7 @@ class Member:
             self.ipfs,
             cordon,
             SimpleNamespace(**config | dict(settings)),
+            private=NOT_PRIVATE,
             parts=TrackerParts(
                 tracker=self.tracker,
                 retry_failed=getattr(self.tracker, "recover_all", None),

@@ -31,6 +31,7 @@ from tests.support.kubo.client import KuboClient
 from tests.support.kubo.model import KuboModel
 from tests.support.kubo.scripted import ScriptedKubo
 from tests.support.node.accounts import account_of
+from tests.support.node.private_content import NOT_PRIVATE
 from tests.support.node.tracker_rig import CONFIG, OWN, FakeConsensus, pin
 
 ROOT, BLOCKS = split(bytes(range(80)))
@@ -76,7 +77,7 @@ class Members:
 
     def add(self, method: Method | IPFSDaemon | None) -> None:
         if isinstance(method, IPFSDaemon):
-            method = block_methods(method)[str(READ_BLOCKS)]
+            method = block_methods(method, NOT_PRIVATE)[str(READ_BLOCKS)]
         self.methods[Identity(bytes([len(self.methods)]) * 32).peer_id] = method
 
     @property

@@ -26,6 +26,7 @@ from tests.support.waiting import until
 
 pytestmark = [pytest.mark.go, pytest.mark.timeout(240, func_only=True)]
 
+ALLOWING = {"CLUSTER_RAFTNODE_ALLOWPUBLICKUBOS": "true"}
 _MANUAL = PROJECT / "docs/guide/storage.md"
 
 
@@ -241,6 +242,7 @@ def test_content_moves_between_networks_and_into_a_new_repository(tmp_path, stac
     daemons = ("managed", "managed", ordinary.api_multiaddr)
     peers = stack.enter_context(made_peers(tmp_path, 3, ipfs=daemons, secrets=("ab" * 32,) * 3))
     first, second, third = peers
+    first.environment = second.environment = ALLOWING
     start(*peers)
     until(lambda: ipfs(second, "id", "-f", "<id>") in ipfs(first, "swarm", "peers"))
     assert shows(third, "so their copies may be public: node-3\n")
@@ -326,6 +328,7 @@ def test_go_member_gets_uploads_but_its_own_content_cannot_be_read(tmp_path, sta
     peer, go = stack.enter_context(made_peers(tmp_path, 2, ipfs=daemons))
     go.set_language("go")
     go.start()
+    peer.environment = ALLOWING
     start(peer)
     until(lambda: shows(peer, "so their copies may be public: node-2\n"))
     until(lambda: go.peer_id in httpx.get(f"{peer.url}/monitor/metrics/freespace").text)

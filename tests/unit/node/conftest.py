@@ -10,6 +10,14 @@ from tests.support.node.fake_daemon import FakeDaemon, fake_daemon
 from tests.support.node.fakes import FakeConsensus
 
 
+@pytest.fixture(autouse=True)
+def _no_download_of_kubo(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A new folder has a managed Kubo. Only the tests in ``kubo`` let ``init`` install it."""
+    if request.path.parent.name != "kubo":
+        for module in ("maintenance.folder_setup", "embedding.peer_folder"):
+            monkeypatch.setattr(f"node.{module}.set_up", lambda *_: None)
+
+
 @pytest.fixture
 def consensus() -> FakeConsensus:
     return FakeConsensus()

@@ -107,7 +107,7 @@ def test_daemon_that_answers_late_is_not_called_down(run: Run) -> None:
 def test_new_user_is_led_to_a_managed_kubo(run: Run, command: str) -> None:
     ran = run(*command.split())
 
-    assert "raft-node init --ipfs managed" in ran.out + ran.err
+    assert "`raft-node init`" in ran.out + ran.err
 
 
 @pytest.mark.parametrize(

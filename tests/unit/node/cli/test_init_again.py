@@ -90,7 +90,6 @@ def test_first_error_of_init_join_has_the_whole_remedy(run: Run, tmp_path: Path)
     assert while_running == refused
     assert "with --force" in refused.err
     assert f"init --force --join ADDRESS -c '{folder}'" in cleaned.out
-    assert "content is private, add `--ipfs managed`" in cleaned.out
     assert "pin leftovers" in cleaned.out
     assert (0, SECRET) == (joined.code, secret_in(folder))
     assert f"raft-node daemon -c '{folder}'" in joined.out

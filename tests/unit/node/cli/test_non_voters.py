@@ -63,7 +63,7 @@ def test_peers_add_says_that_a_non_voter_stayed_one(
 @pytest.fixture
 def non_voter(run: Run, tmp_path: Path) -> ServerID:
     """The stopped peer in the default folder, whose cluster has the voter B."""
-    run("init")
+    run("init", "--consensus", "raft")
     folder = Folder(tmp_path / "peer")
     own = ServerID(str(folder.load_identity().peer_id))
     members = (Server(ServerID(B), B), Server(own, own, Suffrage.NONVOTER))

@@ -18,8 +18,8 @@ def _folder(tmp_path: Path, value: object) -> Folder:
     return Folder(tmp_path)
 
 
-def test_new_peer_has_no_watermark(tmp_path: Path) -> None:
-    create_folder(Folder(tmp_path), NewPeer())
+def test_new_peer_with_its_own_kubo_has_no_watermark(tmp_path: Path) -> None:
+    create_folder(Folder(tmp_path), NewPeer(is_like_go=True))
 
     assert 0 == load_config(Folder(tmp_path), {}).cluster.gc_watermark
 

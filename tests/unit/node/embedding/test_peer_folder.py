@@ -87,7 +87,8 @@ def test_folder_that_lost_its_identity_gets_no_new_one(tmp_path: Path) -> None:
         ({"ipfs": "/unix/run/kubo.sock"}, "/unix/run/kubo.sock"),
         ({"ipfs": "none"}, ""),
         ({"has_store": True}, ""),
-        ({}, "/ip4/127.0.0.1/tcp/5001"),
+        ({}, "managed"),
+        ({"ipfs_auth": "bearer:a"}, "/ip4/127.0.0.1/tcp/5001"),
     ],
 )
 def test_address_of_kubo(tmp_path: Path, given: dict, address: str) -> None:

@@ -278,8 +278,8 @@ def test_root_runs_no_program_from_the_folder_of_another_user(config, monkeypatc
 @pytest.mark.parametrize(
     ("peer", "problem"),
     [
-        (NewPeer(ipfs_multiaddr="managed", secret_hex=""), "needs cluster.secret"),
-        (NewPeer(ipfs_network="private"), "only to a managed Kubo"),
+        (NewPeer(secret_hex=""), "needs cluster.secret"),
+        (NewPeer(ipfs_network="private", is_like_go=True), "only to a managed Kubo"),
         (NewPeer(ipfs_multiaddr="managed", ipfs_network="Public"), '"private" or "public"'),
     ],
 )

@@ -62,7 +62,10 @@ def _told(peer: Peer, config: NodeConfig, secret_is_in: str | None = PLACE) -> l
 def test_daemon_reports_the_command_that_joins_another_machine(tmp_path: Path) -> None:
     told = _told(Peer(), _config(tmp_path))
 
-    assert f"to join: raft-node init --join /ip4/10.0.0.5/tcp/9096/p2p/{A}" in told
+    assert (
+        f"to join: raft-node init --ipfs /ip4/127.0.0.1/tcp/5001 --join /ip4/10.0.0.5/tcp/9096/p2p/{A}"
+        in told
+    )
     assert "run this on another machine" in told[-1]
     assert told[-1].endswith(PLACE)
 

@@ -21,6 +21,7 @@ from pinstate.state import PinState
 from tests.support.node.accounts import account_of, offer_garbage
 from tests.support.node.cluster_fakes import OTHER, OWN, THIRD
 from tests.support.node.healing_rig import Kubo, daemon_of
+from tests.support.node.private_content import NOT_PRIVATE
 from tests.support.node.sized_dags import file_of, folder_of, leaf_of
 from tests.unit.node.content.replication.rounds_rig import (
     drain,
@@ -72,7 +73,8 @@ class Cluster:
         ipfs.repo_stat = repo_stat
         account_of(ipfs)  # The client also stands in for ``IPFSSpace``, which has the account.
         self.methods[peer] = (
-            block_methods(ipfs) | Receivers(None, None, ipfs, ipfs, None, None).methods()
+            block_methods(ipfs, NOT_PRIVATE)
+            | Receivers(None, None, ipfs, ipfs, None, None).methods()
         )
 
     async def _call(self, peer, method, argument, **options) -> bytes:
