@@ -111,11 +111,9 @@ def duration(key: str, default: str, meaning: str, *, minimum: float = 0.001) ->
     )
 
 
-def period(key: str, of_new_peer: str, meaning: str) -> Setting:
-    """Return a duration of background work that is off unless the peer's file or environment sets it."""
-    return Setting(
-        key, Kind.DURATION, "0s", meaning, minimum=1, is_off_when_zero=True, of_new_peer=of_new_peer
-    )
+def period(key: str, default: str, meaning: str) -> Setting:
+    """Return a duration of background work. Zero switches that work off."""
+    return Setting(key, Kind.DURATION, default, meaning, minimum=1, is_off_when_zero=True)
 
 
 def count(key: str, default: int, meaning: str, *, minimum: int = 1) -> Setting:

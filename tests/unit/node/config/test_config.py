@@ -78,13 +78,9 @@ def test_the_default_file_says_what_the_defaults_are(tmp_path: Path) -> None:
     service.write()
     full = load_config(Folder(tmp_path), {})
     (tmp_path / "service.json").write_text('{"api": {"restapi": {}, "pinsvcapi": {}}}')
-    off_when_absent = {
-        "consensus.raft_node.scrub_interval": "720h",
-        "consensus.raft_node.repair_after": "10m",
-        "consensus.raft.leader_lease_timeout": "1s",
-    }
+    of_new_peer = {"consensus.raft.leader_lease_timeout": "1s"}
 
-    assert full == load_config(Folder(tmp_path), {}, settings=off_when_absent)
+    assert full == load_config(Folder(tmp_path), {}, settings=of_new_peer)
 
 
 @pytest.mark.parametrize(

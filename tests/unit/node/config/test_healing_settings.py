@@ -1,4 +1,4 @@
-"""``scrub_interval`` and ``repair_after`` are on for a new peer, and off where nobody has set them."""
+"""``scrub_interval`` and ``repair_after`` are on for every peer, unless they are set to zero."""
 
 from pathlib import Path
 
@@ -10,6 +10,7 @@ from node.maintenance.folder_setup import NewPeer, create_folder
 
 SECTION = ("consensus", "raft_node")
 KEYS = ("scrub_interval", "repair_after")
+DEFAULTS_S = (720 * 3600, 600)
 
 
 def _periods_s(config: NodeConfig) -> tuple[float, float]:
@@ -28,20 +29,32 @@ def test_new_peer_scrubs_monthly_and_repairs_after_ten_minutes(tmp_path: Path) -
 
     written = ServiceJSON.read(tmp_path / "service.json").table(SECTION)
     assert ["720h", "10m"] == [written[key] for key in KEYS]
-    assert (720 * 3600, 600) == _periods_s(load_config(Folder(tmp_path), {}))
+    assert DEFAULTS_S == _periods_s(load_config(Folder(tmp_path), {}))
 
 
-@pytest.mark.parametrize("section", [None, {}, {"bootstrap": True}])
-def test_scrub_and_repair_are_off_in_a_file_without_them(tmp_path: Path, section: dict) -> None:
+@pytest.mark.parametrize(
+    "section", [None, {}, {"bootstrap": True}, dict.fromkeys(KEYS), dict.fromkeys(KEYS, "")]
+)
+def test_scrub_and_repair_are_on_in_a_file_without_them(tmp_path: Path, section: dict) -> None:
     folder, other = _folder(tmp_path, section), {"consensus.raft_node.log_level": "debug"}
 
-    assert (0, 0) == _periods_s(load_config(folder, {}))
-    assert (0, 0) == _periods_s(load_config(folder, {}, settings=other))
+    assert DEFAULTS_S == _periods_s(load_config(folder, {}))
+    assert DEFAULTS_S == _periods_s(load_config(folder, {}, settings=other))
+
+
+def test_section_that_is_added_to_a_file_of_go_switches_nothing_off(tmp_path: Path) -> None:
+    """``migrate from-crdt`` adds the section in this way."""
+    folder = _folder(tmp_path, None)
+    service = ServiceJSON.read(folder.service_json)
+    service.update({"consensus.raft_node.bootstrap": True})
+    service.write()
+
+    assert DEFAULTS_S == _periods_s(load_config(folder, {}))
 
 
 @pytest.mark.parametrize(
     ("value", "seconds"),
-    [(0, 0), ("0", 0), ("0s", 0), ("0h0m0s", 0), ("", 0), (None, 0), ("1s", 1), ("1h30m", 5400)],
+    [(0, 0), ("0", 0), ("0s", 0), ("0h0m0s", 0), ("1s", 1), ("1h30m", 5400)],
 )
 def test_scrub_and_repair_accept_zero_and_a_second_or_more(
     tmp_path: Path, value: object, seconds: float
