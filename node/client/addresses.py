@@ -8,6 +8,7 @@ from typing import Final
 import httpx
 
 from node.api.errors import InvalidRequest
+from raft_over_libp2p.tls import client_context
 
 _UNIX_SCHEME: Final = "unix://"
 _API_PORT: Final = 9094
@@ -67,13 +68,23 @@ def socket_path(url: str) -> str | None:
     return url.removeprefix(_UNIX_SCHEME) if url.startswith(_UNIX_SCHEME) else None
 
 
+def trust_authorities() -> ssl.SSLContext:
+    """Trust the authorities that certifi lists, and those of the system or of ``SSL_CERT_FILE``.
+
+    Some Pythons on macOS cannot find the system's authorities, and certifi lists no private one.
+    """
+    context = client_context(httpx.create_ssl_context(trust_env=False))
+    context.load_default_certs()
+    return context
+
+
 def trust_only(certificate: str | os.PathLike[str]) -> ssl.SSLContext:
     """Trust the first certificate in the file, but no other certificate of its issuer."""
     try:
         pem, end, _ = Path(certificate).read_text("ascii").partition(_END_OF_CERTIFICATE)
         if not pem:  # Python would then trust the system's authorities.
             raise InvalidRequest("the file has no certificate")
-        context = ssl.create_default_context(cadata=pem + end)
+        context = client_context(ssl.create_default_context(cadata=pem + end))
     except (OSError, ValueError) as error:
         raise InvalidRequest(f"{certificate}: {error}") from error
     context.check_hostname = False

@@ -26,7 +26,7 @@ class ClusterClient(BlockingCluster):
         basic_auth: User and password.
         certificate: The file with the only certificate to trust, or an ``ssl.SSLContext``. All
             addresses then use HTTPS. By default, an ``https`` URL needs a certificate of an authority
-            that certifi lists.
+            that certifi, the system or ``SSL_CERT_FILE`` lists.
         timeout_s: The default for each call, and the time for which ``watch`` tries to reconnect.
 
     """

@@ -16,6 +16,8 @@ from typing import Final
 
 import httpx
 
+from node.client.addresses import trust_authorities
+
 SOCKET_PATH: Final = "socket_path"
 """The key in an httpx request's ``extensions`` that holds the path of its Unix socket, if any."""
 
@@ -63,7 +65,7 @@ class Connections[ConnectionT: (httpx.HTTPTransport, httpx.AsyncHTTPTransport), 
     ) -> None:
         self._kind: Callable[..., ConnectionT] = kind
         self._semaphore = semaphore
-        self._trust = httpx.create_ssl_context(verify=verify, trust_env=False)
+        self._trust = trust_authorities() if verify is True else httpx.create_ssl_context(verify)
         self._processes: dict[int, _Process[ConnectionT, SemaphoreT]] = {}
         """A child keeps its parent's entry, because a finalizer could disturb the parent's sockets."""
 

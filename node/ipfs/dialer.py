@@ -14,6 +14,7 @@ from node.errors import Cause, IPFSUnavailable
 from node.kubo.supervisor import ManagedKubo
 from node.manual_pages import page_for_clients
 from raft_over_libp2p.host.resolver import Resolver
+from raft_over_libp2p.tls import client_context
 
 DaemonStream: TypeAlias = "trio.SocketStream | trio.SSLStream[trio.SocketStream]"
 
@@ -75,7 +76,7 @@ class Dialer:
     @cached_property
     def _trust(self) -> ssl.SSLContext:
         """The system's certificate authorities, or those in the file ``$SSL_CERT_FILE``."""
-        return ssl.create_default_context()
+        return client_context()
 
     async def _secure(self, stream: trio.SocketStream, name: str) -> DaemonStream:
         try:

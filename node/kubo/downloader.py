@@ -44,15 +44,11 @@ async def _install_packages(folder: Path, specs: list[str]) -> None:
 
 
 def _save_file(path: Path, url: str) -> None:
-    import httpx
+    from node.client.addresses import trust_authorities
 
-    # Trust httpx's certificates and the system's. Some Pythons on macOS cannot find the system's, and a
-    # company's proxy usually has its certificate only there.
-    certificates = httpx.create_ssl_context(trust_env=False)
-    certificates.load_default_certs()
     # urllib downloads the file, because httpx fails for common values of NO_PROXY and ALL_PROXY.
     with (
-        urlopen(url, timeout=_SILENCE_S, context=certificates) as answer,  # noqa: S310 - a fixed URL
+        urlopen(url, timeout=_SILENCE_S, context=trust_authorities()) as answer,  # noqa: S310 - a fixed URL
         path.open("wb") as file,
     ):
         while piece := answer.read(_READ_BYTES):

@@ -47,6 +47,7 @@ from raft_over_libp2p.host.private_network import (
 from raft_over_libp2p.host.resolver import Resolver
 from raft_over_libp2p.host.secret_warnings import SecretWarnings
 from raft_over_libp2p.host.websocket import WebSocketConnection
+from raft_over_libp2p.tls import client_context
 
 _READ_BYTES: Final = 96 * 1024
 """Each read allocates this much. From 128 KiB on, that takes system calls of its own."""
@@ -222,7 +223,7 @@ class TCPTransport(ITransport):
     @cached_property
     def _tls_context(self) -> ssl.SSLContext:
         """Trusts the authorities of the system, or those in ``SSL_CERT_FILE``, as Go does."""
-        return ssl.create_default_context()
+        return client_context()
 
     def create_listener(self, handler_function: THandler) -> IListener:
         return TCPListener(handler_function, self)

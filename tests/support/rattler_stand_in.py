@@ -57,7 +57,7 @@ def write_stand_in(folder: Path) -> dict[str, str]:
     (folder / "rattler.py").write_text(_MODULE)
     (folder / "package").write_text(script())
     (folder / "calls").touch()
-    return {"PYTHONPATH": str(folder)}
+    return {"PYTHONPATH": f"{folder}:{PROJECT}"}
 
 
 def copy_demo(project: Path) -> Path:

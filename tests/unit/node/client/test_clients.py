@@ -5,7 +5,7 @@ import os
 import socket
 import threading
 from collections.abc import Iterator
-from contextlib import aclosing
+from contextlib import aclosing, nullcontext
 from pathlib import Path
 
 import anyio
@@ -24,7 +24,7 @@ from node import (
 )
 from node.http.errors import Failure
 from raft_over_libp2p import ReadIndexUnsupported
-from tests.support.node.certificates import self_signed
+from tests.support.node.certificates import REFUSALS, from_private_authority, self_signed
 from tests.support.node.cli_runner import Run, serving
 from tests.support.node.fake_daemon import Answer, FakeDaemon, ndjson
 from tests.support.node.fakes import CID_V0, CID_V1, A, B, FakeConsensus
@@ -74,6 +74,25 @@ def test_client_sends_its_password_and_trusts_only_the_given_certificate(
             connect(address, certificate=certificate).pin(CID_V0)
         with pytest.raises(Unavailable, match="certificate"):
             connect(address, certificate=wrong, basic_auth=login).pin(CID_V0)
+
+
+@pytest.mark.parametrize("fault", ["", *REFUSALS])
+def test_private_authority_is_accepted_and_its_certificates_are_checked(
+    connect: Connect,
+    consensus: FakeConsensus,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    fault: str,
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
+    from_private_authority(tmp_path, fault)
+    tls = {"ssl_cert_file": tmp_path / "cert.pem", "ssl_key_file": tmp_path / "key.pem"}
+
+    with serving(consensus, tmp_path, **tls) as url:
+        with pytest.raises(Unavailable, match=REFUSALS[fault]) if fault else nullcontext():
+            connect(url).pin(CID_V0)
+        if not fault:
+            assert connect(url, certificate=tmp_path / "cert.pem").get(CID_V0)
 
 
 def test_upload_is_sent_whole_to_the_next_daemon(

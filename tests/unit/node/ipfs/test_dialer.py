@@ -3,7 +3,7 @@
 import socket
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,7 +13,7 @@ import trio
 from node.errors import IPFSUnavailable
 from node.ipfs.daemon import IPFSDaemon
 from tests.support.kubo.client import CONFIG
-from tests.support.node.certificates import TLSContexts
+from tests.support.node.certificates import REFUSALS, TLSContexts, from_private_authority
 from tests.support.node.short_folder import short_folder
 
 __all__ = ["short_folder"]
@@ -98,3 +98,15 @@ async def test_no_request_is_sent_without_a_valid_certificate(
             await ask_twice(f"/ip4/127.0.0.1/tcp/{bound.getsockname()[1]}/{suffix}")
 
     assert [False] == [b"POST" in data for data in received]
+
+
+@pytest.mark.parametrize("fault", ["", *REFUSALS])
+async def test_private_authority_is_accepted_and_its_certificates_are_checked(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
+    bound = socket.create_server(("127.0.0.1", 0))
+
+    async with serving(bound, from_private_authority(tmp_path, fault)):
+        with pytest.raises(IPFSUnavailable, match=REFUSALS[fault]) if fault else nullcontext():
+            await ask_twice(f"/ip4/127.0.0.1/tcp/{bound.getsockname()[1]}/https")

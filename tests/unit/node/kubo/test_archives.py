@@ -5,7 +5,7 @@ import io
 import os
 import tarfile
 import threading
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -17,6 +17,7 @@ from node.errors import NodeError
 from node.kubo.builds import BUILDS
 from node.kubo.repository import set_up
 from tests.support.kubo.stand_in import config_of, script
+from tests.support.node.certificates import REFUSALS, from_private_authority
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -152,6 +153,22 @@ def test_variables_that_do_not_apply_do_not_stop_the_download(tmp_path, server, 
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "missing"))
 
     assert PROGRAM == set_up(config_of(tmp_path / "peer"), str).read_bytes()
+
+
+@pytest.mark.parametrize("fault", ["", *REFUSALS])
+def test_private_authority_is_accepted_and_its_certificates_are_checked(
+    tmp_path, server, monkeypatch, fault
+):
+    def accept_with_tls():
+        connection, address = server.socket.accept()
+        return tls.wrap_socket(connection, server_side=True), address
+
+    tls, server.get_request = from_private_authority(tmp_path, fault), accept_with_tls
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
+    monkeypatch.setattr("node.kubo.builds.RELEASES_URL", f"https://127.0.0.1:{server.server_port}")
+
+    with pytest.raises(NodeError, match=REFUSALS[fault]) if fault else nullcontext():
+        assert PROGRAM == set_up(config_of(tmp_path / "peer"), str).read_bytes()
 
 
 def test_download_uses_the_proxy_that_the_error_advises(tmp_path, server, monkeypatch):

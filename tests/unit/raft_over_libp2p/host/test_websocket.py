@@ -3,7 +3,7 @@
 import os
 import ssl
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from raft_over_libp2p.host import limits
 from raft_over_libp2p.host.errors import DialFailed, ListenFailed
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from raft_over_libp2p.host.websocket import WebSocketConnection
-from tests.support.node.certificates import self_signed
+from tests.support.node.certificates import REFUSALS, from_private_authority, self_signed
 from tests.support.raft.connections import UPGRADE, refusing
 from tests.support.raft.pipes import Pipe, pipe_pair
 
@@ -97,11 +97,15 @@ class Proxy:
     requests: list[bytes] = field(default_factory=list)
 
 
-@asynccontextmanager
-async def tls_proxy(folder: Path, name: str, to_port: int) -> AsyncIterator[Proxy]:
-    """Serve TLS with a certificate for ``name``, and pass the bytes on to a local port."""
+def server_for(folder: Path, name: str) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.load_cert_chain(*self_signed(folder, name))
+    return context
+
+
+@asynccontextmanager
+async def tls_proxy(context: ssl.SSLContext, to_port: int) -> AsyncIterator[Proxy]:
+    """Serve TLS, and pass the bytes on to a local port."""
     listeners = await trio.open_ssl_over_tcp_listeners(0, context, host="127.0.0.1")
     proxy = Proxy(listeners[0].transport_listener.socket.getsockname()[1])
     context.sni_callback = lambda _socket, asked, _context: proxy.server_names.append(asked)
@@ -140,7 +144,7 @@ async def test_dial_with_tls_sends_the_name(tmp_path: Path, monkeypatch, address
     async with (
         open_swarm(Identity.generate(), NEW) as one,
         open_swarm(Identity.generate(), NEW, [WEBSOCKET]) as two,
-        tls_proxy(tmp_path, name, port_of(two)) as proxy,
+        tls_proxy(server_for(tmp_path, name), port_of(two)) as proxy,
     ):
         await one.connect(two.peer_id, [Multiaddr(address.format(proxy.port))], timeout_s=20)
         await assert_echoes(one, two)
@@ -160,13 +164,28 @@ async def test_invalid_certificate_is_refused(
     async with (
         open_swarm(Identity.generate()) as one,
         open_swarm(Identity.generate(), None, [WEBSOCKET]) as two,
-        tls_proxy(tmp_path, name, port_of(two)) as proxy,
+        tls_proxy(server_for(tmp_path, name), port_of(two)) as proxy,
     ):
         address = Multiaddr(f"/ip4/127.0.0.1/tcp/{proxy.port}/tls/sni/a.test/ws")
         with pytest.raises(DialFailed, match=f"the certificate is not valid for a.test: {reason}"):
             await one.connect(two.peer_id, [address], timeout_s=20)
 
     assert [] == proxy.requests
+
+
+@pytest.mark.parametrize("fault", ["", *REFUSALS])
+async def test_private_authority_is_accepted_and_its_certificates_are_checked(
+    tmp_path: Path, monkeypatch, fault: str
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "authority.pem"))
+    async with (
+        open_swarm(Identity.generate()) as one,
+        open_swarm(Identity.generate(), None, [WEBSOCKET]) as two,
+        tls_proxy(from_private_authority(tmp_path, fault), port_of(two)) as proxy,
+    ):
+        address = Multiaddr(f"/ip4/127.0.0.1/tcp/{proxy.port}/wss")
+        with pytest.raises(DialFailed, match=REFUSALS[fault]) if fault else nullcontext():
+            await one.connect(two.peer_id, [address], timeout_s=20)
 
 
 @pytest.mark.parametrize(
