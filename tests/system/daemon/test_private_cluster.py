@@ -9,7 +9,9 @@ import pytest
 from tests.support.processes.daemons import made_peers
 from tests.support.waiting import until
 from tests.system.daemon.test_managed_kubo import (  # noqa: F401 - fixtures
+    ALLOWING,
     add,
+    ipfs,
     ordinary,
     run,
     shows,
@@ -44,10 +46,9 @@ def test_member_with_an_ordinary_kubo_gets_no_content(tmp_path, stack, ordinary,
     assert before == blocks_in(ordinary)
 
     first.stop()
-    first.environment = {"CLUSTER_RAFTNODE_ALLOWPUBLICKUBOS": "true"}
+    first.environment = ALLOWING
     start(first)
-    until(lambda: set(cids) <= set(ordinary.run("pin", "ls", "-q").split()))
-    assert texts == [ordinary.read(cid) for cid in cids]
+    until(lambda: texts == [ordinary.read(cid) for cid in cids])
 
 
 @pytest.mark.parametrize("is_member_private", [False, True])
@@ -82,4 +83,5 @@ def test_joiner_whose_kubo_does_not_match_is_refused(tmp_path, stack, ordinary, 
 
     run(joiner, *init, "--force", "--ipfs", "managed")
     start(joiner)
-    until(lambda: joiner.holds(cid))
+    until(lambda: cid in ipfs(joiner, "pin", "ls", "-q"))
+    assert "salaries" == ipfs(joiner, "--offline", "cat", cid)
