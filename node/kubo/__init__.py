@@ -13,8 +13,8 @@ Its files are in the folder ``kubo`` of the peer. Invariants:
 8. Kubo syncs each block, unless the peer does that for it. ``durability`` has those invariants.
 
 ``program`` finds Kubo, or installs one of the ``builds`` with the script ``downloader``. ``repository``
-prepares its files. ``process`` runs it once, below the script ``guard``. ``supervisor`` restarts it,
-and ``reserve`` keeps disk space for that.
+prepares its files, and has a private Kubo forget its ``backup_peers``. ``process`` runs it once, below the
+script ``guard``. ``supervisor`` restarts it, and ``reserve`` keeps disk space for that.
 ``health`` tells the supervisor what the peer's commands have shown. ``durability`` syncs the
 ``block_files``, and has ``torn_blocks`` removed after a power failure. That search skips
 the ``synced_shards``. ``files_root`` then repairs ``ipfs files``. ``handover`` prepares the repository

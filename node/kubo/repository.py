@@ -10,7 +10,6 @@ import time
 import zlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,12 +19,13 @@ from node.config.folder import read_limited
 from node.config.folder_access import explain, user_name
 from node.config.settings import KuboConfig
 from node.errors import FolderError
+from node.kubo.backup_peers import forget_backup_peers
 from node.kubo.block_files import MARK_NAME
 from node.kubo.commands import POLL_S, attempts, kubo_environment, publish, run_command
 from node.kubo.process import check_socket
 from node.kubo.program import find_program, install_program, locked
 from node.kubo.reserve import fill_reserve
-from node.kubo.settings import apply_settings, swarm_key
+from node.kubo.settings import apply_settings, saves_backup_peers, swarm_key
 from node.kubo.storage_limit import choose_limit, remember_limit
 from node.manual_pages import page_path
 
@@ -147,21 +147,25 @@ def may_have_torn_blocks(repository: Path) -> bool:
 def prepare_start(config: KuboConfig) -> None:
     """Apply the peer's settings, and remove what a killed Kubo has left. Raises ``FolderError``."""
     repository = config.repository
+    key = repository / "swarm.key"
+
+    def change(document: dict[str, Any]) -> None:
+        # This comes before the new settings are saved, so that the next start repeats it after a crash.
+        if config.is_private and (was_public or saves_backup_peers(document)):
+            with holding_lock(repository):
+                forget_backup_peers(repository, document)
+        # Without the mark, the next start would not look for torn files. So Kubo must then sync.
+        peer_syncs = exists(repository / MARK_NAME)
+        apply_settings(document, config, was_public=was_public, peer_syncs=peer_syncs)
+
     try:
         _wait_until_unlocked(repository)
         config.socket.unlink(missing_ok=True)
         (repository / "api").unlink(missing_ok=True)
-        key = repository / "swarm.key"
+        was_public = not exists(key)
         # Files are written only if they change, because the disk may be full.
-        if config.is_private and not (
-            exists(key) and key.read_bytes() == swarm_key(config).encode()
-        ):
+        if config.is_private and (was_public or key.read_bytes() != swarm_key(config).encode()):
             replace_private_file(key, swarm_key(config))
-        # Without the mark, the next start would not look for torn files. So Kubo must then sync.
-        peer_syncs, was_public = exists(repository / MARK_NAME), not exists(key)
-        change = partial(
-            apply_settings, config=config, was_public=was_public, peer_syncs=peer_syncs
-        )
         edit_config(repository, change)
         if not config.is_private:
             key.unlink(missing_ok=True)
@@ -185,7 +189,6 @@ def _create(program: Path, config: KuboConfig) -> Iterator[Path]:
 
     def configure(document: dict[str, Any]) -> None:
         document["Datastore"]["StorageMax"] = choose_limit(config)
-        document["Addresses"]["Gateway"] = []
         apply_settings(document, config, was_public=False)
 
     shutil.rmtree(new, ignore_errors=True)

@@ -10,6 +10,8 @@ from raft_over_libp2p.limits import MIB
 
 _KEY_LABEL: Final = b"raft-over-libp2p managed Kubo swarm key 1"
 """Members derive their swarm key with this label, so it must be the same in all releases."""
+_NEVER: Final = "876000h0m0s"
+"""A century, as Kubo writes it. Kubo crashes on an interval of zero."""
 _NETWORK: Final[Mapping[str, tuple[object, object]]] = {
     "AutoConf.Enabled": (False, None),
     "AutoNAT.ServiceMode": ("disabled", None),
@@ -18,13 +20,20 @@ _NETWORK: Final[Mapping[str, tuple[object, object]]] = {
     "DNS.Resolvers": (None, {".": "auto"}),
     "Discovery.MDNS.Enabled": (False, True),
     "HTTPRetrieval.Enabled": (False, None),
+    # Kubo would save the members as backup bootstrap peers, and dial them after they have left.
+    "Internal.BackupBootstrapInterval": (_NEVER, None),
     # Otherwise Kubo asks a peer with a public address only if that peer has sent a block before.
     "Internal.Bitswap.BroadcastControl.Enable": (False, None),
     "Ipns.DelegatedPublishers": (None, ["auto"]),
+    "Peering.Peers": (None, None),
     "Provide.Enabled": (False, None),
     "Routing.DelegatedRouters": (None, ["auto"]),
     "Routing.Type": ("none", None),
     "Swarm.DisableNatPortMap": (True, False),
+    # Without the relay transport, Kubo refuses to start if one of the next three settings is on.
+    "Swarm.EnableHolePunching": (None, None),
+    "Swarm.RelayClient.Enabled": (None, None),
+    "Swarm.RelayService.Enabled": (None, None),
     "Swarm.Transports.Network.Relay": (False, None),
     "Swarm.Transports.Network.Websocket": (False, None),
 }
@@ -40,6 +49,7 @@ def apply_settings(
     """
     values: dict[str, object] = {
         "Addresses.API": [],  # A flag names the socket, because the folder may move.
+        "Addresses.Gateway": [],  # A gateway would serve the content without a password.
         "Addresses.Swarm": list(config.listen_multiaddrs),
         # Kubo still writes the buffered blocks of a CAR file after the disk's floor has ended the upload.
         "Import.BatchMaxSize": 4 * MIB,
@@ -47,11 +57,19 @@ def apply_settings(
     }
     if config.is_private:
         values |= {name: private for name, (private, _) in _NETWORK.items()}
+        # With this policy, Kubo sends the root of `ipfs files` to a remote pinning service.
+        for service in ((document.get("Pinning") or {}).get("RemoteServices") or {}).values():
+            _set(service, "Policies.MFS.Enable", value=False)
     elif not was_public:
         values |= {name: public for name, (_, public) in _NETWORK.items()}
     for name, value in values.items():
         _set(document, name, value)
     _set_syncs(document, peer_syncs=peer_syncs)
+
+
+def saves_backup_peers(document: dict[str, Any]) -> bool:
+    """Tell whether a Kubo with the configuration ``document`` saves backup bootstrap peers."""
+    return (document.get("Internal") or {}).get("BackupBootstrapInterval") != _NEVER
 
 
 def undo_settings(document: dict[str, Any]) -> None:

@@ -26,6 +26,7 @@ _ALL_KUBO_TESTS: Final = (
     *_PIN_TESTS,
     "tests/system/interop/test_kubo_healing.py",
     "tests/system/interop/test_kubo_contract.py",
+    "tests/system/daemon/test_formerly_public_kubo.py",
 )
 _MANAGED_TESTS: Final = (
     *_ALL_KUBO_TESTS,

@@ -12,7 +12,7 @@ import pytest
 from node.config import Folder, load_config
 from node.errors import ConfigError, FolderError
 from node.kubo.block_files import MARK_NAME
-from node.kubo.repository import _is_destroyed, prepare_start, renew_config, set_up
+from node.kubo.repository import _is_destroyed, edit_config, prepare_start, renew_config, set_up
 from node.kubo.reserve import fill_reserve, has_room_for_start, release_reserve
 from node.kubo.settings import swarm_key
 from node.kubo.storage_limit import remember_limit
@@ -100,11 +100,71 @@ def test_new_repository_is_private_before_its_first_start(tmp_path, tools, is_pr
 
 def test_private_kubo_uses_no_relay_and_opens_no_port_of_the_router(config):
     network = {"Relay": False, "Websocket": False}
+    swarm = {name: value for name, value in document(config)["Swarm"].items() if value != {}}
 
-    assert {"DisableNatPortMap": True, "Transports": {"Network": network}} == document(config)[
-        "Swarm"
-    ]
+    assert {"DisableNatPortMap": True, "Transports": {"Network": network}} == swarm
     assert list(config.listen_multiaddrs) == document(config)["Addresses"]["Swarm"]
+
+
+def test_private_kubo_loses_the_settings_that_reach_outsiders(config):
+    service = {"API": {"Key": "kept"}, "Policies": {"MFS": {"Enable": True}}}
+    public = {
+        "Addresses": {"API": "/ip4/0.0.0.0/tcp/5001", "Gateway": "/ip4/0.0.0.0/tcp/8080"},
+        "Peering": {"Peers": [{"ID": "outsider"}]},
+        "Pinning": {"RemoteServices": {"one": service}},
+        "Swarm": {"EnableHolePunching": True, "RelayClient": {"Enabled": True}},
+    }
+    expected = document(config)
+    edit_config(config.repository, lambda found: found.update(public))
+
+    prepare_start(config)
+
+    service["Policies"]["MFS"]["Enable"] = False
+    assert expected | {"Pinning": {"RemoteServices": {"one": service}}} == document(config)
+
+
+@pytest.fixture
+def database(config):
+    """A LevelDB whose highest file number is 9."""
+    (folder := config.repository / "datastore").mkdir()
+    for name in ("000007.log", "000009.ldb", "MANIFEST-000008", "CURRENT", "LOG"):
+        (folder / name).write_text(name)
+    mount = {"mountpoint": "/", "child": {"type": "levelds", "path": "datastore"}}
+    edit_config(config.repository, lambda found: found["Datastore"]["Spec"]["mounts"].append(mount))
+    return folder
+
+
+def new_files(database):
+    return {e.name: e.read_bytes() for e in database.iterdir() if e.read_bytes() != e.name.encode()}
+
+
+@pytest.mark.parametrize("history", ["public", "private under 0.8", "without its key"])
+def test_backup_peers_are_deleted_once_when_kubo_is_private(config, database, history):
+    prepare_start(config)
+    if history == "public":
+        prepare_start(config_of(config.folder.path, is_private=False))
+    elif history == "without its key":
+        (config.repository / "swarm.key").unlink()
+    else:
+        edit_config(config.repository, lambda found: found.pop("Internal"))
+    assert not new_files(database)
+
+    prepare_start(config)
+    prepare_start(config)
+
+    record = bytes.fromhex("ba22613c 2900 01 0000000a00000000 01000000 00 1b")
+    assert {"000010.log": record + b"/local/temp_bootstrap_peers"} == new_files(database)
+
+
+def test_failed_deletion_of_backup_peers_is_repeated_by_the_next_start(config, database):
+    prepare_start(config_of(config.folder.path, is_private=False))
+    failing = patch("node.kubo.backup_peers.publish", side_effect=OSError("no space"))
+    with failing, pytest.raises(FolderError, match="no space"):
+        prepare_start(config)
+
+    prepare_start(config)
+
+    assert ["000010.log"] == list(new_files(database))
 
 
 def test_locked_repository_keeps_its_swarm_key(config, monkeypatch):
