@@ -12,8 +12,8 @@ from tests.support.node.fakes import FakeConsensus
 
 @pytest.fixture(autouse=True)
 def _no_download_of_kubo(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A new folder has a managed Kubo. Only the tests in ``kubo`` let ``init`` install it."""
-    if request.path.parent.name != "kubo":
+    """A new folder has a managed Kubo. Only the tests of that Kubo let ``init`` install it."""
+    if "kubo" not in request.path.parent.name + request.path.name:
         for module in ("maintenance.folder_setup", "embedding.peer_folder"):
             monkeypatch.setattr(f"node.{module}.set_up", lambda *_: None)
 
