@@ -17,6 +17,8 @@ info:
 
     - **Passwords.** If the API has users, send `Authorization: Basic ...`, `Bearer USER:PASSWORD` or `Bearer TOKEN`.
       Only `/health`, `/health/live` and `/health/ready` need no password. Each route needs a [role](../guide/access.md#roles).
+    - **The right peer.** If the header `X-Raft-Peer` has the ID of another peer, the request gets status 421. With the peer's
+      own ID, `GET /raft/peer` answers 204. A Go daemon ignores the header, and answers 404 there.
     - **Errors.** The body of an error is an [Error](#error), whose `outcome` tells whether anything was changed. The
       tables list the usual statuses of each route. [Errors](errors.md#http-statuses) lists all, such as 401 and 403.
     - **Lines.** A body of "lines" has one JSON object on each line, with the content type `application/json`. An error

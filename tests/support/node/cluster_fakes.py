@@ -509,7 +509,6 @@ class Member:
             self.ipfs,
             cordon,
             SimpleNamespace(**config | dict(settings)),
-            private=NOT_PRIVATE,
             parts=TrackerParts(
                 tracker=self.tracker,
                 retry_failed=getattr(self.tracker, "recover_all", None),
@@ -520,7 +519,8 @@ class Member:
             candidates=partial(
                 current_candidates, self.consensus.peers, self.monitor, allocate_by, rank
             ),
-            **{"space": self.ipfs, "clock": partial(self._time_at, OWN)} | options,
+            **{"private": NOT_PRIVATE, "space": self.ipfs, "clock": partial(self._time_at, OWN)}
+            | options,
         )
 
     def pins(self) -> ClusterPins:

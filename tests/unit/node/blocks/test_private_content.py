@@ -3,12 +3,15 @@
 import random
 from contextlib import suppress
 from itertools import count
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from keys.identity import Identity
 from node.blocks.private_content import PrivateContent
+from node.blocks.serving import block_methods
+from node.blocks.sources import BlockSearch, BlockSources
 from node.errors import Cause, ConfigError, IPFSError
 from node.peers.kubo_match import check_kubos
 from node.rpc.client import RpcClient
@@ -19,7 +22,9 @@ from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, KuboReport, PeerReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
+from pinstate.cid import raw_sha256_cid
 from tests.support.node.memory_streams import MemorySwarm
+from tests.support.node.private_content import Withholding
 
 OWN, *PEERS = (Identity(bytes([number]) * 32).peer_id for number in range(4))
 PRIVATE, OTHER, NONE = IPFSNetwork("private"), IPFSNetwork("other"), IPFSNetwork("none")
@@ -108,6 +113,16 @@ async def test_safe_member_is_asked_once_for_each_connection(nursery, autojump_c
         await guard.check(PEERS[0])
 
 
+async def test_member_that_may_publish_cannot_pull_a_block(nursery, autojump_clock):
+    ipfs = SimpleNamespace(is_configured=True, is_store=False)  # A read of a block would fail.
+    members = Members(nursery, block_methods(ipfs, Withholding()))
+    sources = BlockSources(OWN, lambda: PEERS[:1], members.client)
+    search = BlockSearch(sources, ipfs, None)
+
+    assert [] == [blocks async for blocks in search.find([raw_sha256_cid(b"salaries")])]
+    assert ({PEERS[0]}, set(), 1) == (search.unable, search.unsure, members.calls)
+
+
 @pytest.mark.parametrize("seed", range(10))
 async def test_no_answer_outlives_a_restart_of_its_member(nursery, autojump_clock, seed):
     """Members restart with other Kubos at random moments, also while they are being asked."""
@@ -144,7 +159,12 @@ async def test_no_answer_outlives_a_restart_of_its_member(nursery, autojump_cloc
         (DEFAULT, [OLD_PRIVATE], None),
         (DEFAULT, [GO, OLD_PRIVATE], None),
         (DEFAULT, [telling(NONE)], None),
+        (DEFAULT, [telling(PRIVATE)], None),
+        (DEFAULT, [{}], None),
+        (IPFSNetwork("private", allows_public_kubos=True, is_chosen=False), [GO], None),
         (PRIVATE, [GO], None),
+        (OTHER, [GO], None),
+        (OTHER, [telling(NONE)], None),
         (OTHER, [telling(PRIVATE), telling(NONE)], "--ipfs managed.*allow_public_kubos"),
         (OTHER, [telling(PRIVATE), telling(ALLOWING)], None),
         (OTHER, [telling(PRIVATE), GO], None),

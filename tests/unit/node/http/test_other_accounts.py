@@ -5,13 +5,17 @@ import os
 
 import httpx
 import pytest
+import trio
+from starlette.responses import Response
 
 from node.config import Folder, ServiceJSON, load_config
 from node.config.users import Role, User
+from node.http.server.server import APIServer
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from tests.support.node.cli_runner import serving
-from tests.support.node.embedded_peers import cid
+from tests.support.node.embedded_peers import ANY_PORT, cid
+from tests.support.node.fakes import api_config
 from tests.support.node.proxy_rig import Rig
 
 OTHER = os.geteuid() + 54321
@@ -36,6 +40,20 @@ def test_other_account_gets_only_the_probes(consensus, tmp_path, as_account, acc
             for words in (cause, "api_users", "api_without_password"):
                 assert words in refusal.json()["message"]
     assert 1 == len(consensus.pins)
+
+
+async def test_request_for_another_peer_reaches_no_route(tmp_path, nursery):
+    server = APIServer.bind(api_config(tmp_path, listen_multiaddrs=(ANY_PORT,)))
+    server.peer_id = "own"
+    await nursery.start(server.run, Response(status_code=418), trio.Event())
+    async with httpx.AsyncClient(base_url=server.urls[0]) as http:
+        for path, meant, status in (
+            ("/pins", "other", 421),
+            ("/raft/peer", "other", 421),
+            ("/raft/peer", "own", 204),
+            ("/pins", "own", 418),
+        ):
+            assert status == (await http.get(path, headers={"X-Raft-Peer": meant})).status_code
 
 
 async def test_other_account_cannot_reach_kubo_through_the_proxy():

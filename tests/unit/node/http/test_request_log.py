@@ -18,7 +18,9 @@ from node.config import Folder, ServiceJSON, load_config
 from node.config.users import Role, User
 from node.errors import ConfigError
 from node.http.json_objects import StreamResponse
+from node.http.pinning_service import build_pinning_service
 from node.http.request_log import Client, Record, open_log_file
+from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.http.services import REST_API, bind_servers
 from pinstate.pin import Pin
@@ -26,8 +28,9 @@ from pinstate.state import PinState
 from raft_over_libp2p.errors import OutcomeUnknown
 from tests.support.node.cli_runner import serving
 from tests.support.node.embedded_peers import ANY_PORT, cid
-from tests.support.node.fakes import api_config
+from tests.support.node.fakes import api_config, fake_backend
 from tests.support.node.proxy_rig import Rig
+from tests.support.node.upload_fakes import Cluster
 
 CID = cid("payroll")
 USERS = {"ann": User("opensesame", Role.WRITE), "bob": User("letmein", Role.READ)}
@@ -110,6 +113,25 @@ async def test_proxy_logs_its_changes_but_no_command_of_kubo(tmp_path, lines):
         f'POST /api/v0/pin/add "{CID}" {who}: 200',
         f'POST /api/v0/pin/rm "x" {who}: 400',
     ] == lines()
+
+
+async def test_line_of_an_upload_or_a_pinning_request_names_the_cid(tmp_path, lines):
+    cluster = Cluster(added=[{"Name": "a", "Hash": CID, "Size": "12"}])
+    config = api_config(tmp_path, listen_multiaddrs=(ANY_PORT,))
+    parts = dict.fromkeys(("owned_pins", "ipfs", "rpc", "directory"), cluster)
+    backend = fake_backend(cluster.consensus, config, content=cluster.content(), **parts)
+    for app, path, body in (
+        (build_app(backend), "/add", {"files": {"file": ("a", b"hello")}}),
+        (build_pinning_service(backend, config), "/pins", {"json": {"cid": CID}}),
+    ):
+        with closing(APIServer.bind(config)) as server:
+            async with trio.open_nursery() as nursery, httpx.AsyncClient() as http:
+                await nursery.start(server.run, app, stop := trio.Event())
+                await http.post(server.urls[0] + path, **body)
+                stop.set()
+    assert [f'POST /add "{CID}"', f'POST /pins "{CID}"'] == [
+        each.split(" by ")[0] for each in lines()
+    ]
 
 
 async def logged(app, tmp_path):

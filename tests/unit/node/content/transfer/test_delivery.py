@@ -15,6 +15,7 @@ from pinstate.cid import raw_sha256_cid
 from pinstate.pin import Pin
 from raft_over_libp2p.errors import OutcomeUnknown
 from tests.support.node.cluster_fakes import OTHER, THIRD
+from tests.support.node.private_content import Withholding
 from tests.support.node.upload_fakes import Cluster, Holder
 
 
@@ -38,6 +39,22 @@ async def test_late_refusal_of_a_needed_holder_prevents_the_commit(
 ) -> None:
     with pytest.raises(TooFewCopies, match=f"other: .*{NO_ROOM}"):
         await store(cluster, Holder(is_connected=is_connected, offer_s=2, offer_errors=[NO_ROOM]))
+
+    assert ([], set()) == (cluster.consensus.committed, cluster.holders[OTHER].blocks)
+
+
+@pytest.mark.parametrize("is_tiny", [False, True])
+async def test_holder_that_may_publish_gets_no_block_and_prevents_the_commit(
+    request, autojump_clock, is_tiny
+) -> None:
+    holders = {OTHER: Holder(), THIRD: Holder(is_down=True)}
+    cluster = Cluster(holders=holders) if is_tiny else request.getfixturevalue("cluster")
+    pin = Pin.of(raw_sha256_cid(b"root"))
+
+    with pytest.raises(
+        TooFewCopies, match=r"other: private content is withheld.*allow_public_kubos"
+    ):
+        await cluster.content(private=Withholding()).uploads.store([pin.cid], pin, timeout_s=10)
 
     assert ([], set()) == (cluster.consensus.committed, cluster.holders[OTHER].blocks)
 
