@@ -186,7 +186,12 @@ class Member:
         monitor = MetricStore(floodsub, consensus.peers, config.metrics)
         rank = allocator and CustomAllocator(allocator, monitor, directory.name_of).rank
         candidates = partial(
-            current_candidates, consensus.peers, monitor, config.metrics.allocate_by, rank=rank
+            current_candidates,
+            consensus.peers,
+            monitor,
+            config.metrics.allocate_by,
+            rank=rank,
+            denied=partial(_denied, private, monitor, own),
         )
         cordon = Cordon(
             own,
@@ -206,6 +211,7 @@ class Member:
             peer_id=own,
             peername=peername,
             durability=ipfs.durability,
+            withholds=self.network.withholds,
         )
 
         # Who holds what, in the whole cluster.
@@ -245,6 +251,7 @@ class Member:
             address_sync, temporary_pins, informer, space, disk, digests, history, conditions
         )
         workers += takeover.tasks
+        workers += private.tasks(lambda: (peer for peer in consensus.peers() if peer != own))
         tasks = workers + _tasks_of(parts, self.founders, monitor, held_blocks, watches)
         tasks += [ipfs.kubo.task] if ipfs.kubo else []
         overview = Overview(
@@ -370,6 +377,12 @@ class _HasTasks(Protocol):
 
 def _tasks_of(*parts: _HasTasks | None) -> list[BackgroundTask]:
     return [task for part in parts if part is not None for task in part.tasks]
+
+
+def _denied(private: PrivateContent, monitor: MetricStore, own: PeerID) -> set[PeerID]:
+    """Return the members that get no private content. This peer may be one, and may still plan repairs."""
+    is_denied = private.own.kubo == "other" and monitor.is_denied_by_all(own)
+    return {own} if is_denied else private.denied()
 
 
 def _is_voter(consensus: Consensus) -> bool:

@@ -7,22 +7,26 @@ Invariants:
    or no Kubo. A member that does not answer gets nothing.
 3. An answer counts only while the connections to its member stay the same. A member must restart to change
    its Kubo, and then has new connections.
+4. A member that gets no blocks is no candidate for new copies, so no repair waits for it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from keys.peer_id import PeerID
 from node.config.settings import ALLOW_PUBLIC_KUBOS, KuboConfig
 from node.errors import Cause, IPFSError
 from node.ipfs.daemon import IPFSDaemon
+from node.rpc.asking import ask_all
 from node.rpc.client import RpcClient
 from node.rpc.errors import CallNotSent, MethodMissing
 from node.rpc.ipfs_network import IPFS_NETWORK, IPFSNetwork
 from node.rpc.limits import SERVED_S
 from node.rpc.methods import PEER_REPORT
 from node.rpc.remote_method import Method
+from node.work.worker import Worker
 
+_LOOK_S: Final = 1.0
 _MAX_QUESTIONS: Final = 4
 _WITHHELD: Final = (
     "private content is withheld from a member without a private managed Kubo, which may publish it. "
@@ -41,6 +45,21 @@ class PrivateContent:
         self._client = client
         self._connections_to = connections_to
         self._answers: dict[PeerID, tuple[object, bool]] = {}
+
+    def tasks(self, others: Callable[[], Iterable[PeerID]]) -> list[Worker]:
+        """Return the task that keeps :meth:`denied` up to date for the ``others`` of the members."""
+
+        async def step() -> None:
+            members = list(others())
+            self._answers = {each: self._answers[each] for each in members if each in self._answers}
+            # Only a new connection causes a call. A member that does not answer keeps its last answer.
+            await ask_all(filter(self._connections_to, members), self.may_get_blocks)
+
+        return [Worker("member-kubos", step, interval_s=_LOOK_S)] if self.own.withholds else []
+
+    def denied(self) -> set[PeerID]:
+        """Return the members that are known to get no blocks from this peer."""
+        return {member for member, (_, is_safe) in self._answers.items() if not is_safe}
 
     def methods(self) -> dict[str, Method]:
         """Return the RPC method that other peers call."""
@@ -62,7 +81,8 @@ class PrivateContent:
         for _ in range(_MAX_QUESTIONS):
             connections = self._connections_to(member)
             if not connections or connections != self._answers.get(member, (None,))[0]:
-                self._answers[member] = connections, await self._keeps_private(member)
+                is_safe = await self._keeps_private(member)
+                self._answers[member] = connections, is_safe
             # The member may have restarted since it answered.
             if connections and connections == self._connections_to(member):
                 return self._answers[member][1]

@@ -43,10 +43,19 @@ def current_candidates(
     monitor: MetricStore,
     allocate_by: Sequence[str],
     rank: Rank | None,
+    denied: Callable[[], Collection[PeerID]] = tuple,
 ) -> Candidates:
-    """Return the members, and their metrics. A member needs all of ``allocate_by`` to get content."""
+    """Return the members, and their metrics. A member needs all of ``allocate_by`` to get content.
+
+    The ``denied`` members get no private content. Like drained ones, they keep their copies but get no more.
+    """
+    closed = denied()
     metrics = {
-        name: {peer.multihash: metric for peer, metric in monitor.latest(name).items()}
+        name: {
+            peer.multihash: metric
+            for peer, metric in monitor.latest(name).items()
+            if peer not in closed
+        }
         for name in allocate_by
     }
     groups = {

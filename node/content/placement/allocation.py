@@ -91,8 +91,8 @@ def choose_allocations(
             f"Wanted at most: {most - len(kept)}. "
             f"Available candidates: {len(others)}. A candidate is a member with a working IPFS daemon "
             f"that publishes {', '.join(metrics)} and does not hold the CID yet. A member that is full or "
-            "drained is no candidate. Ask for fewer copies, or add a member. "
-            "If a member has just joined or started, try again in a few seconds"
+            "drained is no candidate, nor is one that gets no private content. Ask for fewer copies, or "
+            "add a member. If a member has just joined or started, try again in a few seconds"
         )
     chosen: list[bytes] = []
     for peers in (

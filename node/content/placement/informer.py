@@ -62,6 +62,8 @@ class Informer:
     peername: str
     clock: Callable[[], int] = time.time_ns
     durability: Durability | None = None
+    withholds: bool = False
+    """Whether this peer gives content only to members with a private Kubo."""
 
     def __post_init__(self) -> None:
         self._was_closed = self._was_full = self._was_measured = False
@@ -162,13 +164,14 @@ class Informer:
         return None
 
     def _publish_ping(self) -> None:
-        """Publish the names and addresses that IPFS Cluster puts into a ping. Go ignores ``ipfs_full``."""
+        """Publish the names and addresses that IPFS Cluster puts into a ping. Go ignores the other fields."""
         ipfs, self._was_full = self._last_identity, self._is_full()
         fields = {
             "peer_name": self.peername,
             "ipfs_id": ipfs.id,
             "ipfs_addresses": ipfs.remote_addresses,
             "ipfs_full": self._was_full,
+            "ipfs_withholds": self.withholds,
         }
         value = json.dumps({k: v for k, v in fields.items() if v}, separators=(",", ":"))
         self._publish(PING, value, 2 * self._config.ping_interval_s)

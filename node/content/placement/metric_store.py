@@ -40,6 +40,8 @@ Go peers also treat such a metric as expired, whatever their clocks say.
 
 _FULL: Final = '"ipfs_full":true'
 """A field in the JSON of a ping. No name can contain this text, because JSON escapes its quotes."""
+_HAS_DAEMON: Final = '"ipfs_id":'
+_WITHHOLDS: Final = '"ipfs_withholds":true'
 _FIELDS: Final = (b"n", b"p", b"v", b"e", b"d", b"w", b"o", b"t")
 _TRUE: Final = b"\xc3"
 _FALSE: Final = b"\xc2"
@@ -135,6 +137,12 @@ class MetricStore:
     def full_peers(self) -> set[PeerID]:
         """Return the members whose ping says that their IPFS daemon works, but is full."""
         return {peer for peer, ping in self.latest(PING).items() if _FULL in ping.value}
+
+    def is_denied_by_all(self, member: PeerID) -> bool:
+        """Tell whether each other running member with a Kubo gives content only to private Kubos."""
+        pings = [ping.value for peer, ping in self.latest(PING).items() if peer != member]
+        sources = [ping for ping in pings if _HAS_DAEMON in ping]
+        return bool(sources) and all(_WITHHOLDS in ping for ping in sources)
 
     def alerts(self) -> Sequence[Alert]:
         """Return the latest alerts, newest first."""

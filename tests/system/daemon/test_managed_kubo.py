@@ -379,11 +379,20 @@ def test_member_with_an_ordinary_kubo_gets_no_content(tmp_path, stack, ordinary,
     outsider.start()
     start(first, second)
     until(lambda: outsider.peer_id in httpx.get(f"{first.url}/monitor/metrics/freespace").text)
+    for each in (first, second):
+        until(
+            lambda each=each: (
+                each.peer_id in httpx.get(f"{outsider.url}/monitor/metrics/freespace").text
+            )
+        )
     before = blocks_in(ordinary)
 
     texts = ["salaries", os.urandom(1_500_000).hex()]
     cids = [add(first, text) for text in texts]
     until(lambda: shows(first, "members with other Kubos get no content from node-1, node-2;"))
+    for peer in (first, outsider) if language == "python" else (first,):
+        refusal = peer.command("pin", "add", "--replication", "3", cid_text(raw_sha256_cid(b"new")))
+        assert "Available candidates: 2." in refusal.stderr
     if language == "python":
         assert "salaries" not in outsider.command("cat", "--timeout", "5s", cids[0]).stdout
     # The holder pulls the blocks of a pin that has stalled, and the others push them to it.

@@ -12,6 +12,8 @@ from keys.identity import Identity
 from node.blocks.private_content import PrivateContent
 from node.blocks.serving import block_methods
 from node.blocks.sources import BlockSearch, BlockSources
+from node.content.moves import current_candidates
+from node.content.placement.metric_store import Metric
 from node.errors import Cause, ConfigError, IPFSError
 from node.peers.kubo_match import check_kubos
 from node.rpc.client import RpcClient
@@ -22,6 +24,7 @@ from node.rpc.peer_description import IPFSDescription, PeerDescription
 from node.rpc.peer_report import ContentReport, KuboReport, PeerReport
 from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
+from node.work.task import run_all
 from pinstate.cid import raw_sha256_cid
 from tests.support.node.memory_streams import MemorySwarm
 from tests.support.node.private_content import Withholding
@@ -121,6 +124,32 @@ async def test_member_that_may_publish_cannot_pull_a_block(nursery, autojump_clo
 
     assert [] == [blocks async for blocks in search.find([raw_sha256_cid(b"salaries")])]
     assert ({PEERS[0]}, set(), 1) == (search.unable, search.unsure, members.calls)
+
+
+async def test_member_that_gets_no_blocks_is_no_candidate(nursery, autojump_clock):
+    members = Members(nursery, telling(PRIVATE), GO, telling(OTHER))
+    guard = members.guard()
+    monitor = SimpleNamespace(
+        latest=lambda name: {
+            each: Metric(name=name, peer=each, value="", expires=0) for each in PEERS
+        },
+        full_peers=set,
+    )
+
+    def able():
+        return current_candidates(lambda: PEERS, monitor, ["freespace"], None, guard.denied).able
+
+    nursery.start_soon(run_all, guard.tasks(lambda: PEERS))
+    await trio.sleep(5)
+    assert {PEERS[0].multihash} == able()
+    calls = members.calls
+    await trio.sleep(60)
+    assert calls == members.calls
+
+    members.start(PEERS[2], telling(PRIVATE))
+    await trio.sleep(5)
+    assert {PEERS[0].multihash, PEERS[2].multihash} == able()
+    assert [] == members.guard(ALLOWING).tasks(lambda: PEERS)
 
 
 @pytest.mark.parametrize("seed", range(10))
