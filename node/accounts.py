@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 _NETLINK_SOCK_DIAG: Final = 4
 _SOCK_DIAG_BY_FAMILY: Final = 20
 _NLM_F_REQUEST: Final = 1
+_LOOPBACK: Final = 1
+"""The index of the loopback interface. With it, the kernel also finds a socket that is bound to it."""
 _PROBE_S: Final = 5.0
 _ANY: Final = 0xFFFFFFFF
 _REQUEST: Final = struct.Struct("=IHH8x BBxxI 4s16s16sIII")
@@ -56,7 +58,9 @@ def _owner_of_other_end(connection: socket.socket | SocketType) -> int | None:
     ports = struct.pack("!HH", client[1], server[1])
     header = _REQUEST.size, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST
     ends = (socket.inet_pton(family, end[0]) for end in (client, server))
-    request = _REQUEST.pack(*header, family, socket.IPPROTO_TCP, _ANY, ports, *ends, 0, _ANY, _ANY)
+    request = _REQUEST.pack(
+        *header, family, socket.IPPROTO_TCP, _ANY, ports, *ends, _LOOPBACK, _ANY, _ANY
+    )
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, _NETLINK_SOCK_DIAG) as kernel:
         kernel.send(request)
         kind, found_ports, owner, inode = _REPLY.unpack_from(kernel.recv(4096, socket.MSG_DONTWAIT))

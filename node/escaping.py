@@ -10,8 +10,8 @@ MAX_SHOWN_NAMES: Final = 16
 _DIRECTIONS: Final = r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069"
 """Unicode's marks of direction. They are invisible, and reorder the text around them, also other columns."""
 _CONTROL: Final = re.compile(rf"[\x00-\x1f\x7f-\x9f{_DIRECTIONS}]")
-_CONTROL_IN_JSON: Final = re.compile(rf"[\x7f-\x9f{_DIRECTIONS}\ud800-\udfff]")
-"""Control characters that JSON encoders leave unescaped, and lone surrogates, which UTF-8 cannot encode."""
+_CONTROL_IN_JSON: Final = re.compile(rf"[\x7f-\x9f{_DIRECTIONS}\u2028\u2029\ud800-\udfff]")
+"""Controls and line separators that JSON encoders leave unescaped, and lone surrogates, which UTF-8 lacks."""
 
 
 def escape_controls(text: str) -> str:

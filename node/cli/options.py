@@ -82,7 +82,8 @@ class Options:
         from node.client.json_client import JSONClient
         from node.client.transport import BlockingTransport
 
-        credentials, trust, peer_id = _credentials(self.basic_auth), None, ""
+        credentials, timeout_s = _credentials(self.basic_auth), self._timeout_s()
+        trust, peer_id = None, ""
         hosts = self.host or "127.0.0.1"
         is_named = bool(self.config or os.environ.get("RAFT_NODE_PATH"))
         if self.host is None and (is_named or exists(self.folder().service_json)):
@@ -91,7 +92,7 @@ class Options:
             for anywhere, here in (("/ip4/0.0.0.0/", "/ip4/127.0.0.1/"), ("/ip6/::/", "/ip6/::1/")):
                 hosts = hosts.replace(anywhere, here)
             credentials = credentials or _highest_user(api)
-        urls, timeout_s = _urls(hosts, is_list=self.host is not None), self._timeout_s()
+        urls = _urls(hosts, is_list=self.host is not None)
         if is_local and len(urls) > 1:
             raise click.UsageError("--host: this command concerns one peer; give one address")
         start = self.folder().command("daemon") if self.config else "raft-node daemon"

@@ -44,6 +44,7 @@ _Values: TypeAlias = Mapping[str, Any]
 _Tables: TypeAlias = Mapping[tuple[str, ...], _Values]
 _MIN_COMMIT_TIMEOUT_S: Final = 0.005
 """The smallest commit timeout that ``RaftConfig`` allows. hashicorp/raft allows 1 ms."""
+_OF_MANAGED_KUBO: Final = ("ipfs_network", "ipfs_listen_multiaddress", "allow_public_kubos")
 _IP_ADDRESS: Final = re.compile(r"/ip[46]/[^/]+")
 
 
@@ -81,7 +82,7 @@ def load_config(
     listening = reader.read_flag("--listen", Kind.MULTIADDRS, listen_multiaddrs)
     kubo = kubo_config(folder, tables, listening or cluster["listen_multiaddress"])
     is_set = partial(_is_set, service, environ)
-    unused = () if kubo else filter(is_set, ("ipfs_network", "ipfs_listen_multiaddress"))
+    unused = () if kubo else filter(is_set, _OF_MANAGED_KUBO)
     if kubo and not is_set("ipfs_network"):
         kubo = replace(kubo, is_chosen=False)
     if kubo and not is_set("gc_watermark"):

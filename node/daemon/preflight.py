@@ -5,6 +5,7 @@ environment is a warning, because it may be gone when the daemon starts. For exa
 the folder of a socket.
 """
 
+import os
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
@@ -82,6 +83,10 @@ def check_files(
 
 def _faults_of_server(config: APIConfig) -> Iterator[NodeError]:
     """Yield the errors from loading the certificate and binding each address. TCP binds use a free port."""
+    if (file := config.log_file) and config.is_enabled:
+        place = file if os.path.lexists(file) else file.parent
+        if not os.access(place, os.W_OK):
+            yield NodeError(f"{config.section} cannot write its log file {file}")
     try:
         APIServer.bind(replace(config, listen_multiaddrs=()))
     except ConfigError as error:

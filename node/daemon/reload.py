@@ -8,6 +8,7 @@ import trio
 from node.config import NodeConfig
 from node.config.overrides import check_secret_change, override_warnings
 from node.config.schema import EFFECTS, Effect
+from node.config.settings import APIConfig
 from node.errors import ConfigError, NodeError
 from node.http.backend import Backend
 from node.http.services import Servers, Service
@@ -56,6 +57,7 @@ class Reloader:
     def _apply(self, config: NodeConfig) -> list[tuple[Level, str]]:
         check_secret_change(config)
         self._check_same_apis(config)
+        config = self._with_running_parts(config)
         # A change of the proxy's target needs a restart.
         usable = replace(config, proxy_target=self._at_start.proxy_target)
         prepared = [
@@ -70,6 +72,20 @@ class Reloader:
         report = list(self._report(config))
         self._current = config
         return report
+
+    def _with_running_parts(self, config: NodeConfig) -> NodeConfig:
+        """Keep the log files, and who may use the APIs. Another Kubo takes effect only after a restart."""
+
+        def kept(api: APIConfig, first: APIConfig) -> APIConfig:
+            return replace(api, is_for_owner=first.is_for_owner, log_file=first.log_file)
+
+        first = self._at_start
+        return replace(
+            config,
+            api=kept(config.api, first.api),
+            pinning_service=kept(config.pinning_service, first.pinning_service),
+            proxy=kept(config.proxy, first.proxy),
+        )
 
     def _check_same_apis(self, config: NodeConfig) -> None:
         """Refuse to switch an API on or off. A removed section would leave it without its password."""

@@ -1,7 +1,8 @@
 """Creates or opens the folder of an embedded peer, with the arguments of ``ClusterPeer.open``.
 
 A new folder saves the arguments in service.json. For an existing folder they apply to this run only, so
-that a program never rewrites what an operator has set.
+that a program never rewrites what an operator has set. Only a peer that has never been a member may
+still get another secret, and another Kubo than the default.
 """
 
 import ipaddress
@@ -20,8 +21,9 @@ from node.config.file_status import exists
 from node.config.folder_access import explain
 from node.config.founders import FOUNDERS
 from node.config.schema import JSONValue
+from node.config.sections.content import MANAGED
 from node.config.sections.proxy import PROXY_LISTEN
-from node.config.settings import NON_VOTER, APIConfig
+from node.config.settings import IPFS_NETWORK, NON_VOTER, APIConfig
 from node.embedding.stored_peer import StoredPeer, check_not_running
 from node.errors import ConfigError, FolderError
 from node.kubo.repository import set_up
@@ -91,6 +93,7 @@ def _open(folder: Folder, arguments: PeerArguments) -> StoredPeer:
         if is_unused(folder):
             _create(folder, settings, secret_hex, has_store=arguments.has_store)
         folder.check_initialised()
+        _replace_default_kubo(folder, settings)
         config = load_config(folder, {}, settings=settings)
         warn_if_taken_by_root(config)
         if secret_hex and secret_hex != config.cluster.secret_hex.lower():
@@ -181,12 +184,33 @@ def _create(
     )
 
 
+def _was_member(config: NodeConfig) -> bool:
+    check_not_running(config)
+    has_log = exists(config.data_folder) and not is_fresh(config.folder, config.data_folder, {})
+    return has_log or exists(config.folder.member_file)
+
+
+def _replace_default_kubo(folder: Folder, settings: Mapping[str, JSONValue]) -> None:
+    """Save the choice of a Kubo for a peer that could not join with the default one."""
+    chosen = {
+        name: settings[name] for name in (_IPFS, _IPFS_AUTH, IPFS_NETWORK) if name in settings
+    }
+    if not chosen or exists(folder.member_file):
+        return
+    config = load_config(folder, {}, refusals=[])
+    if config.ipfs.managed and not config.ipfs.managed.is_chosen and not _was_member(config):
+        load_config(folder, {}, settings=settings)  # A malformed argument must change nothing.
+        service = ServiceJSON.read(folder.service_json)
+        service.update(
+            {IPFS_NETWORK: "private"} | chosen if chosen.get(_IPFS) == MANAGED else chosen
+        )
+        service.write()
+
+
 def _replace_secret(config: NodeConfig, secret_hex: str) -> None:
     """Correct the secret of a peer that could not join with the old one."""
     folder = config.folder
-    check_not_running(config)
-    has_log = exists(config.data_folder) and not is_fresh(folder, config.data_folder, {})
-    if has_log or exists(folder.member_file):
+    if _was_member(config):
         raise FolderError(
             f"the peer in {folder.path} belongs to a cluster with another secret. Nothing was changed. "
             "Leave out secret=, or use another folder."

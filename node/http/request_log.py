@@ -3,7 +3,7 @@
 Invariants:
 
 1. Each request that may change pins or members gets one line in the peer's log, when it has ended. That
-   includes a request that fails or loses its connection, and one that is refused, except at the proxy.
+   includes a request that is refused, fails or loses its connection.
 2. No line has a header, a password, or a parameter that ``_SHOWN_PARAMETER`` lacks. Metadata and the
    arguments of Kubo's own commands may be secrets.
 3. A client's text is percent-encoded or in quotes, so it cannot forge a line or a field.
@@ -34,6 +34,8 @@ _READS: Final = frozenset({"GET", "HEAD", "OPTIONS"})
 _SHOWN_PARAMETER: Final = re.compile(
     rb"(?:^|&)((?:(?:pin-|only-)?name|replication(?:-min|-max)?|expire-(?:in|at)|force|dry-run|to)=[^&]*)"
 )
+_PROXY_CHANGE: Final = re.compile(r"/api/v0/(?:add|pin/(?:add|rm|update))(?:/|$)")
+"""Kubo's clients also read with POST. For its other changes, the proxy calls ``note_subject``."""
 _NOT_PRINTABLE: Final = re.compile(rb"[^!#-~]")
 _MAX_SUBJECTS: Final = 8
 _MAX_SUBJECT_CHARS: Final = 200
@@ -68,9 +70,10 @@ class Record:
     @classmethod
     def begin(cls, scope: Scope, client: Client, send: Send, config: APIConfig) -> Record:
         """Return the record of a new request. Pass its :meth:`send` to the application."""
-        # Kubo's clients also read with POST, so the proxy calls ``note_subject`` for its changes.
-        is_change = scope["method"] not in _READS and config.section != "api.ipfsproxy"
-        record = scope[_RECORD] = cls(scope, client, is_change and scope["path"] != "/token", send)
+        is_change = scope["method"] not in _READS and scope["path"] != "/token"
+        if config.section == "api.ipfsproxy":
+            is_change = is_change and bool(_PROXY_CHANGE.match(scope["path"]))
+        record = scope[_RECORD] = cls(scope, client, is_change, send)
         return record
 
     async def send(self, message: Message) -> None:

@@ -325,12 +325,15 @@ def _with_kubo(folder: Folder, peer: NewPeer, earlier: ServiceJSON | None) -> Ne
             _AUTH_VARIABLE: earlier.table(IPFSHTTP.path).get("auth_secret"),
             _NETWORK_VARIABLE: earlier.table(("consensus", "raft_node")).get("ipfs_network"),
         }
+        if (
+            _KUBO_VARIABLE in peer.environ
+        ):  # Another Kubo must not get the secret of the earlier one.
+            del defaults[_AUTH_VARIABLE]
     elif named is None:
         has_auth = peer.settings.get(f"{IPFSHTTP.name}.auth_secret") or peer.environ.get(
             _AUTH_VARIABLE
         )
-        is_for_other_kubo = peer.is_like_go or has_auth or exists(folder.ipfs_pins)
-        if os.path.lexists(folder.kubo / "repo") or not is_for_other_kubo:
+        if os.path.lexists(folder.kubo / "repo") or not (peer.is_like_go or has_auth):
             defaults = {_KUBO_VARIABLE: MANAGED}
     # The setting records the operator's choice. Without it, the peer joins only a private cluster.
     if (peer.environ.get(_KUBO_VARIABLE) if named is None else named) == MANAGED:

@@ -134,10 +134,10 @@ def restore(folder: Folder, saved: Path) -> RestoredPeer:
         if reader.info != info:
             raise CorruptSnapshot(f"{saved} was replaced while it was read. Nothing was changed.")
         with open_data(config, peer_id) as stores:
-            if config.ipfs.managed and has_existing_state(stores):
+            if has_existing_state(stores):
                 raise StorageError(
                     f"{data} already contains Raft state. Nothing was changed. A new folder would lack "
-                    f"the content in {folder.kubo}. So to start a new cluster, run "
+                    "the content of this peer's Kubo. So to start a new cluster, run "
                     f"`{folder.command('state cleanup --forget-cluster')}`, and restore here."
                 )
             restore_chunks(stores, snapshot_chunks(reader, "copying"), info.meta)

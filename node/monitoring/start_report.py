@@ -93,9 +93,12 @@ def _report_how_to_join(
         if is_loopback(best)
         else "another machine"
     )
+    flags = ""
     if kubo := config.ipfs.managed:
         flags = "" if kubo.is_private else "--ipfs-network public "
-    else:  # The default, a private Kubo, could fetch nothing from this peer's.
-        flags = f"--ipfs {IPFS_API if config.ipfs.node_multiaddr else 'none'} "
+    elif (
+        config.ipfs.node_multiaddr
+    ):  # The default, a private Kubo, could fetch nothing from this peer's.
+        flags = f"--ipfs {IPFS_API} "
     report("to join", f"raft-node init {flags}--join {best}")
     report("", f"run this on {machine}. It asks for the cluster secret, which is {secret_location}")

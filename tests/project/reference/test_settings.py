@@ -78,7 +78,7 @@ def _first_values(name: str, folder: Path) -> dict[str, JSONValue]:
     section, _, key = name.rpartition(".")
     if key == "non_voter":
         values |= {f"{section}.bootstrap": False, f"{section}.join_multiaddresses": [_ADDRESS]}
-    if key in {"ipfs_network", "ipfs_listen_multiaddress"}:
+    if key in {"ipfs_network", "ipfs_listen_multiaddress", "allow_public_kubos"}:
         values["ipfs_connector.ipfshttp.node_multiaddress"] = "managed"
     if key.startswith("ssl_"):
         for part, path in zip(("cert", "key"), self_signed(folder), strict=True):

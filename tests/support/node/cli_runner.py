@@ -1,6 +1,7 @@
 """Running a command line in this process, against a fake peer behind a real HTTP server."""
 
 import io
+import json
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -81,6 +82,11 @@ def serving(
     finally:
         tokens[0].run_sync_soon(scope.cancel)
         thread.join()
+
+
+def make_folder_of(consensus: FakeConsensus, folder: Path) -> None:
+    """Give ``folder`` the ID of the fake peer, so that commands accept that peer as the folder's."""
+    (folder / "identity.json").write_text(json.dumps({"id": str(consensus.peer_id)}))
 
 
 @pytest.fixture

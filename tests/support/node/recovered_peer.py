@@ -21,7 +21,7 @@ class Peer:
     def __init__(self, run: Run, path: Path) -> None:
         self.run = run
         self.folder = Folder(path / "peer")
-        assert 0 == run("-c", str(self.folder.path), "init").code
+        assert 0 == run("-c", str(self.folder.path), "init", "--consensus", "raft").code
         self.id = ServerID(str(Identity.load(self.folder.identity_json).peer_id))
         self.data = load_config(self.folder, {}).data_folder
         with self.open() as stores:

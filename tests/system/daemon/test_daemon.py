@@ -132,7 +132,7 @@ def test_the_raft_data_of_another_peer_is_refused_unchanged(tmp_path: Path) -> N
         daemon.wait_for("leader: ")
         daemon.stop()
         (daemon.folder / "identity.json").unlink()
-        create_folder(Folder(tmp_path / "other"), NewPeer())
+        create_folder(Folder(tmp_path / "other"), NewPeer(ipfs_multiaddr=""))
         (tmp_path / "other/identity.json").rename(daemon.folder / "identity.json")
         before = _snapshot(daemon.folder)
         code, said = _refusal(daemon)

@@ -37,7 +37,7 @@ def test_fork_has_the_output_and_the_exit_code_of_a_real_start(argument: str) ->
 
 def test_each_fork_has_its_own_folder_variables_input_and_key(tmp_path: Path) -> None:
     for name in ("a", "b"):
-        command = [*RAFT_NODE, "-c", name, "init", "--custom-secret"]
+        command = [*RAFT_NODE, "-c", name, "init", "--ipfs", "none", "--custom-secret"]
         environment = os.environ | {"CLUSTER_PEERNAME": name}
         run(command, f"{name * 64}\n", cwd=tmp_path, environment=environment).check_returncode()
 

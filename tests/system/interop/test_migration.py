@@ -62,7 +62,9 @@ class Peers:
 
     async def first(self, name: str) -> PeerProcess:
         """Create the folder of a Go peer, and start the peer."""
-        create_folder(Folder(self.base(name)), NewPeer(identity=Identity(seed_of(name))))
+        create_folder(
+            Folder(self.base(name)), NewPeer(is_like_go=True, identity=Identity(seed_of(name)))
+        )
         return await self.start(name, "go")
 
     async def start(

@@ -37,6 +37,13 @@ def test_own_connection_has_the_own_account(family, host, dialled):
         assert os.geteuid() == account_of(accepted)
 
 
+def test_client_that_is_bound_to_the_loopback_interface_has_its_account():
+    client = socket.socket()
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")
+    with connection(client) as accepted:
+        assert os.geteuid() == account_of(accepted)
+
+
 def test_unix_socket_has_the_own_account():
     ours, theirs = socket.socketpair()
     with ours, theirs:

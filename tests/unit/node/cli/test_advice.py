@@ -104,10 +104,11 @@ def test_daemon_that_answers_late_is_not_called_down(run: Run) -> None:
 
 
 @pytest.mark.parametrize("command", ["--help", "init --help", "state export"])
-def test_new_user_is_led_to_a_managed_kubo(run: Run, command: str) -> None:
+def test_new_user_is_led_to_init_without_a_flag(run: Run, command: str) -> None:
     ran = run(*command.split())
 
-    assert "`raft-node init`" in ran.out + ran.err
+    assert "raft-node init" in ran.out + ran.err
+    assert "init --ipfs managed" not in ran.out + ran.err
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.storage.data_folder import DataFolder
 from raft_over_libp2p.types import Configuration, ServerID
 from tests.support.node.certificates import self_signed
-from tests.support.node.cli_runner import Ran, Run, serving
+from tests.support.node.cli_runner import Ran, Run, make_folder_of, serving
 from tests.support.node.fake_daemon import FakeDaemon
 from tests.support.node.fakes import (
     CID_V0,
@@ -78,7 +78,7 @@ def imports_of(*arguments):
 @pytest.mark.parametrize("command", ["status", "usage", f"pin add {CID_V0}"])
 def test_short_commands_leave_out_the_large_libraries(command, tmp_path):
     folder = str(tmp_path / "p")
-    imports_of("-c", folder, "init", "--api-listen", f"/unix{tmp_path}/api.sock")
+    imports_of("-c", folder, "init", "--ipfs", "none", "--api-listen", f"/unix{tmp_path}/api.sock")
 
     imported = imports_of("-c", folder, *command.split())
 
@@ -156,7 +156,8 @@ def test_init_with_peers_writes_the_same_members_on_every_peer(run: Run, tmp_pat
 
 
 def test_init_prints_what_it_created_and_the_next_command(run: Run, tmp_path: Path) -> None:
-    lines = run("init").out.splitlines()
+    assert "a managed Kubo, in a private IPFS network" in run("init", "-c", str(tmp_path / "a")).out
+    lines = run("init", "--consensus", "raft").out.splitlines()
 
     assert [line.split("  ")[0] for line in lines] == [
         "peer ID", "folder", "cluster", "secret", "content", "readers", "next",
@@ -424,6 +425,7 @@ def test_commands_use_the_api_address_and_password_of_the_folder(
     with serving(consensus, tmp_path, basic_auth={"ann": "hunter2"}) as url:
         port = url.rpartition(":")[2]
         run("init", "--api-listen", f"/ip4/0.0.0.0/tcp/{port}")
+        make_folder_of(consensus, tmp_path / "peer")
         without = run("version")
         monkeypatch.setenv("CLUSTER_RESTAPI_BASICAUTHCREDENTIALS", "ann:hunter2")
         with_it = run("version")
@@ -457,6 +459,7 @@ def test_commands_trust_the_certificate_in_the_folder_for_its_own_api_only(
         service.set(("api", "restapi"), "ssl_cert_file", str(cert_file))
         service.set(("api", "restapi"), "ssl_key_file", str(key_file))
         service.write()
+        make_folder_of(consensus, tmp_path / "peer")
         own = run("version")
         elsewhere = run("version", "--host", url)
 

@@ -248,7 +248,7 @@ def test_custom_secret_asks_if_the_variable_is_empty(
     ran = run("init", "-s")
 
     assert (0, "ab" * 32) == (ran.code, load_config(folder, {}).cluster.secret_hex)
-    assert "CLUSTER_SECRET overrides a different cluster.secret" in ran.err
+    assert "ab" * 32 == load_config(folder).cluster.secret_hex
 
 
 def test_init_names_the_variables_whose_secrets_it_saves(
@@ -282,7 +282,7 @@ def test_an_empty_secret_means_none_and_is_kept(
     run: Run, folder: Folder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("CLUSTER_SECRET", "")
-    first = run("init", "--join", address(OTHER))
+    first = run("init", "--ipfs", "none", "--join", address(OTHER))
     monkeypatch.delenv("CLUSTER_SECRET")
     second = run("init", "--force", "--wait")
 

@@ -24,7 +24,7 @@ SECRET = "ab" * 32
 def answers(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Pretend to be a terminal. Each hidden prompt takes one of the returned answers."""
     terminal, answers = SimpleNamespace(isatty=lambda: True), [SECRET]
-    monkeypatch.setattr("node.cli.init.sys", SimpleNamespace(stdin=terminal))
+    monkeypatch.setattr("node.cli.init.sys", SimpleNamespace(stdin=terminal, argv=["raft-node"]))
     monkeypatch.setattr("click.termui.hidden_prompt_func", lambda _: answers.pop())
     return answers
 

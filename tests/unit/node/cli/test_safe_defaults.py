@@ -1,6 +1,5 @@
 """No default, variable or leftover address opens or hits a cluster by accident."""
 
-import json
 import socket
 import sys
 from functools import partial
@@ -14,7 +13,7 @@ from node.errors import ConfigError
 from node.http.server.server import APIServer
 from pinstate.pin import Pin
 from pinstate.state import PinState
-from tests.support.node.cli_runner import serving
+from tests.support.node.cli_runner import make_folder_of, serving
 from tests.support.node.embedded_peers import cid
 
 GO_KUBO, OWN_KUBO = "/ip4/127.0.0.1/tcp/5001", "/ip4/127.0.0.1/tcp/5002"
@@ -57,6 +56,18 @@ def test_kubo_of_a_folder(run, folder, monkeypatch, commands, kubo, is_chosen):
         )
     else:
         assert kubo == ipfs.node_multiaddr
+
+
+def test_secret_of_a_kubo_is_kept_only_for_that_kubo(run, folder, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("CLUSTER_IPFSHTTP_AUTHSECRET", "bearer:token")
+        run("init")
+    run("init", "--force")
+    ipfs = load_config(folder, {}).ipfs
+    assert (GO_KUBO, "bearer:token") == (ipfs.node_multiaddr, ipfs.auth_secret)
+    monkeypatch.setenv("CLUSTER_IPFSHTTP_NODEMULTIADDRESS", OWN_KUBO)
+    run("init", "--force")
+    assert "" == load_config(folder, {}).ipfs.auth_secret
 
 
 def test_program_with_the_name_of_go_keeps_the_kubo_of_go(run, folder, monkeypatch):
@@ -105,8 +116,7 @@ def test_command_reaches_only_the_peer_of_its_folder(
 ):
     run("init")
     if is_own:
-        identity = json.loads(folder.identity_json.read_text())
-        folder.identity_json.write_text(json.dumps(identity | {"id": str(consensus.peer_id)}))
+        make_folder_of(consensus, folder.path)
     consensus.pins = PinState([Pin.of(CID)])
     bind = APIServer.bind
 

@@ -59,6 +59,22 @@ def test_environment_of_the_program_changes_nothing(tmp_path: Path, monkeypatch)
     assert "given" == opened(tmp_path, name="given").config.cluster.peername
 
 
+@pytest.mark.parametrize("ipfs", ["managed", "/ip4/127.0.0.1/tcp/5002"])
+@pytest.mark.parametrize("is_member", [False, True])
+def test_peer_that_could_not_join_with_the_default_saves_its_kubo(
+    tmp_path, ipfs, is_member
+) -> None:
+    opened(tmp_path, join=MEMBER, secret=SECRET)
+    if is_member:
+        Folder(tmp_path).member_file.touch()
+
+    opened(tmp_path, ipfs=ipfs)
+
+    saved = opened(tmp_path).config.ipfs
+    assert ("managed" if is_member else ipfs) == saved.node_multiaddr
+    assert is_member == bool(saved.managed and not saved.managed.is_chosen)
+
+
 def test_member_keeps_its_secret(tmp_path: Path) -> None:
     opened(tmp_path, secret=SECRET)
     Folder(tmp_path).member_file.touch()

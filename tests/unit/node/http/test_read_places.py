@@ -16,6 +16,7 @@ from node.http import read_places
 from node.http.application import build_application
 from node.http.errors import APIError
 from node.http.read_places import CHECK_S, MAX_READS, PAUSE_S, SMALL_BYTES, STALLED_S, ReadPlaces
+from node.http.request_log import Client
 from node.http.rest.content import ContentHandlers
 from node.http.server.server import APIServer
 from node.unixfs.blocks import Blocks
@@ -72,7 +73,7 @@ class _Site(MemoryBlocks):
 
     async def connect(self):
         ours, theirs = trio.testing.lockstep_stream_pair()
-        self.tasks.start_soon(self.server._serve, "http", None, theirs)
+        self.tasks.start_soon(self.server._serve, "http", None, Client("test"), theirs)
         return ours
 
     async def ask(self, form, pauses_s=(), stream=None):

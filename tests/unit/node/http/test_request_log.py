@@ -7,6 +7,7 @@ import re
 import socket
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from urllib.parse import urlsplit
 
 import httpx
@@ -16,6 +17,7 @@ from starlette.responses import Response
 
 from node.config import Folder, ServiceJSON, load_config
 from node.config.users import Role, User
+from node.daemon.preflight import check_files
 from node.errors import ConfigError
 from node.http.json_objects import StreamResponse
 from node.http.pinning_service import build_pinning_service
@@ -23,6 +25,7 @@ from node.http.request_log import Client, Record, open_log_file
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.http.services import REST_API, bind_servers
+from node.maintenance.folder_setup import NewPeer, create_folder
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.errors import OutcomeUnknown
@@ -84,7 +87,7 @@ def test_list_gets_one_line_with_its_failures(consensus, tmp_path, lines):
 
 
 def test_text_of_a_client_forges_no_line_and_no_field(consensus, tmp_path, lines):
-    forged = '\n\x1b[2J\u202e" by user "root" from 10.0.0.1:1: 200'
+    forged = '\n\x1b[2J\u202e\u2028" by user "root" from 10.0.0.1:1: 200'
     with serving(consensus, tmp_path) as url:
         httpx.post(f"{url}/pins/{CID}", params={"name": forged})
         httpx.post(f"{url}/peers", json={"peer_id": forged})
@@ -107,11 +110,15 @@ async def test_proxy_logs_its_changes_but_no_command_of_kubo(tmp_path, lines):
             await nursery.start(server.run, app, stop := trio.Event())
             for command in (f"pin/add?arg={CID}", "pin/ls", "id%2F..?arg=hunter2", "pin/rm?arg=x"):
                 await http.post(f"{server.urls[0]}/api/v0/{command}")
+            await http.post(
+                f"{server.urls[0]}/api/v0/pin/rm", headers={"Origin": "https://a.example"}
+            )
             stop.set()
     who = f"by uid {os.geteuid()} from ADDRESS"
     assert [
         f'POST /api/v0/pin/add "{CID}" {who}: 200',
         f'POST /api/v0/pin/rm "x" {who}: 400',
+        f"POST /api/v0/pin/rm {who}: 403",
     ] == lines()
 
 
@@ -191,6 +198,12 @@ async def test_log_file_gets_each_request_in_the_format_of_go(tmp_path):
     line = r'127\.0\.0\.1 - - \[\d\d/\w{3}/\d{4}(:\d\d){3} [+-]\d{4}\] "GET /pins\?name=a%20b HTTP/1\.1" 200 5\n'
     assert re.fullmatch(f"({line}){{2}}", file.read_text())
     assert 0o600 == file.stat().st_mode & 0o777
+
+
+def test_check_before_a_start_names_a_log_file_that_cannot_be_written(tmp_path):
+    create_folder(Folder(tmp_path), NewPeer(settings={"api.restapi.http_log_file": "missing/log"}))
+    _, warnings = check_files(Folder(tmp_path), {}, partial(load_config, Folder(tmp_path), {}))
+    assert any("would not start now: api.restapi cannot write" in each for each in warnings)
 
 
 def test_log_file_that_cannot_be_opened_is_named(tmp_path):

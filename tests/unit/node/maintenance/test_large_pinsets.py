@@ -95,7 +95,7 @@ def test_a_migration_gives_the_same_result_with_a_database_as_in_memory(
 def test_a_command_is_refused_before_it_begins_if_the_disk_lacks_the_space(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
 ) -> None:
-    peer = Peer(run, tmp_path)
+    peer = Peer(run, tmp_path, "--consensus", "raft")
     go = make_go_peer(tmp_path / "go", CLUSTER / "raft-folder-removed-peer")
     if command != "restore":
         peer.restore()

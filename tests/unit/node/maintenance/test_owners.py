@@ -352,7 +352,7 @@ def test_linked_identity_that_a_foreign_group_can_read_is_refused(run: Run, tmp_
 @pytest.mark.root
 @needs_root
 def test_foreign_group_may_read_linked_settings_without_secrets(run: Run, tmp_path: Path) -> None:
-    assert 0 == run("init").code
+    assert 0 == run("init", "--ipfs", "none").code
     folder, settings = Folder(tmp_path / "peer"), tmp_path / "settings"
     folder.service_json.rename(settings)
     folder.service_json.symlink_to(settings)

@@ -47,7 +47,7 @@ def test_snapshot_restore_refuses_a_peer_with_raft_state(peer: Peer) -> None:
 
     assert 2 == ran.code
     assert "already contains Raft state. Nothing was changed" in ran.err
-    assert "raft-node init -c FOLDER" in ran.err
+    assert "raft-node state cleanup --forget-cluster" in ran.err
     assert before == look(peer.data / "snapshots")
 
 

@@ -431,7 +431,7 @@ class TestToGo:
         self, run: Run, tmp_path: Path, is_moved: bool
     ) -> None:
         made, back = tmp_path / "made", tmp_path / "back"
-        run("init", "-c", str(made))
+        run("init", "-c", str(made), "--consensus", "raft")
         service = json.loads(data_of(made / "service.json"))
         del service["informer"]  # As in folders of earlier versions.
         (made / "service.json").write_text(json.dumps(service))
@@ -449,7 +449,7 @@ class TestToGo:
         self, run: Run, tmp_path: Path, is_moved: bool
     ) -> None:
         made, back = tmp_path / "made", tmp_path / "back"
-        run("init", "-c", str(made), "--pinning-listen", "none")
+        run("init", "-c", str(made), "--consensus", "raft", "--pinning-listen", "none")
         peer_id = Identity.load(made / "identity.json").peer_id
         DataFolder.open(made / "raft", ServerID(str(peer_id))).close()
         ran = run("migrate", "to-go", *([str(back)] if is_moved else []), "-c", str(made))

@@ -19,7 +19,7 @@ from node.config import ServiceJSON
 from node.errors import ConfigError, NodeError
 from node.http.server.server import APIServer
 from tests.support.node.certificates import self_signed
-from tests.support.node.cli_runner import Run, serving
+from tests.support.node.cli_runner import Run, make_folder_of, serving
 from tests.support.node.fakes import CID_V0, A, FakeConsensus, api_config
 from tests.support.node.short_folder import short_folder
 
@@ -186,6 +186,7 @@ def test_commands_find_the_socket_in_service_json(run: Run, path: Path) -> None:
         service = ServiceJSON.default(path.parent / "service.json")
         service.set(("api", "restapi"), "http_listen_multiaddress", f"/unix{path}")
         service.write()
+        make_folder_of(FakeConsensus(), path.parent)
         answered = run("-c", str(path.parent), "id")
     with failing_to_connect():
         unanswered = run("--host", f"/unix{path.parent}/other.sock", "id")
