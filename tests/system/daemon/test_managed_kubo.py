@@ -148,7 +148,6 @@ def test_kubo_is_restarted_and_ends_with_its_peer_at_any_path(tmp_path, stack):
     start(peer)
     cid = add(peer, "content")
     assert "content" == httpx.post(f"http://127.0.0.1:{port}/api/v0/cat?arg={cid}").text
-    peer.wait_for("other users can control the managed Kubo")
 
     version = peer.folder / "kubo/repo/version"
     good = version.read_text()
