@@ -21,9 +21,12 @@ RUN useradd --uid 9096 --no-create-home raft-node \
     && install -d -o raft-node -g raft-node -m 1777 /data /data/ipfs-cluster \
     && install -d /home/raft-node && ln -s /data /home/raft-node/.raft-node \
     && ln -s /opt/raft-node/bin/raft-node /usr/local/bin/ipfs-cluster-service
+COPY --from=docker.io/ipfs/kubo:v0.43.1 /usr/local/bin/ipfs /usr/local/bin/
 COPY --from=build /opt/raft-node /opt/raft-node
 COPY packaging/entrypoint.sh /usr/local/bin/
 ENV PATH=/opt/raft-node/bin:$PATH HOME=/home/raft-node IPFS_CLUSTER_PATH=/data/ipfs-cluster
+# With this variable, the command `ipfs` reaches the peer's managed Kubo.
+ENV IPFS_PATH=/data/ipfs-cluster/kubo/repo
 # Kubernetes checks runAsNonRoot only with a number.
 USER 9096
 VOLUME /data

@@ -1,14 +1,10 @@
-# A cluster of three peers on one machine, each with its own IPFS daemon (Kubo):
-#
-#   (umask 077; set -C; echo "CLUSTER_SECRET=$(openssl rand -hex 32)" > packaging/.env)
-#   docker compose -f packaging/compose.yml up --build --detach
-#   docker compose -f packaging/compose.yml exec peer-1 raft-node status
-#
-# docs/guide/deploy.md describes it.
+# A cluster of three peers on one machine. Each peer runs its own private IPFS daemon (Kubo).
+# docs/guide/deploy.md has the commands that create packaging/.env and start the cluster.
 name: raft-node
 
 x-environment: &environment
   CLUSTER_SECRET: ${CLUSTER_SECRET:?write CLUSTER_SECRET with 64 hexadecimal digits into packaging/.env, see docs/guide/deploy.md}
+  CLUSTER_RAFTNODE_APIUSERS: ${CLUSTER_RAFTNODE_APIUSERS:?write it into packaging/.env. See "Docker" in docs/guide/deploy.md, or "Upgrading from 0.8" there if the cluster exists}
   # Compose passes this on from .env. It has a value only while the secret is being changed.
   CLUSTER_RAFTNODE_PREVIOUSSECRET:
   # The same as `init --founders`.
@@ -16,14 +12,26 @@ x-environment: &environment
   # Folders from the volume `peers` have these two settings, which the founders replace.
   CLUSTER_RAFTNODE_JOINMULTIADDRESSES: ""
   CLUSTER_RAFT_INITPEERSET: ""
+  # Folders of release 0.8 and earlier name a Kubo in another container, which this setting replaces.
+  CLUSTER_IPFSHTTP_NODEMULTIADDRESS: managed
+  RAFT_NODE_OLD_KUBO: /old-kubo
   CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS: /ip4/0.0.0.0/tcp/9094
-  CLUSTER_RAFTNODE_APIWITHOUTPASSWORD: "true"
-  # The API refuses other names, which prevents DNS rebinding.
+  # Under these names, the API asks a client for its password. It refuses under others.
   CLUSTER_RAFTNODE_APIHOSTNAMES: peer-1,peer-2,peer-3
 
 x-peer: &peer
   # There is no `image`, so Compose cannot reuse the image `raft-node` of an earlier release.
   build: {context: .., dockerfile: packaging/Dockerfile}
+  # Without --build, Compose reuses the image of release 0.8, which would start with an empty Kubo.
+  entrypoint:
+    - sh
+    - -c
+    - |
+      command -v ipfs > /dev/null && exec entrypoint.sh "$$@"
+      echo 'error: this image has no Kubo. See "Upgrading from 0.8" in docs/guide/deploy.md' >&2
+      exit 2
+    - sh
+  command: [daemon]
   restart: always
   stop_grace_period: 15s
   read_only: true
@@ -36,76 +44,39 @@ x-peer: &peer
     retries: 3
     start_period: 2m
 
-x-ipfs: &ipfs
-  image: ipfs/kubo:v0.43.1
-  # This is the image's entry point, after a step that makes Kubo sync its blocks. kubernetes/configure-kubo.sh explains the
-  # commands. A mounted script would be unreadable under SELinux, or in a clone that was made with a strict umask.
-  entrypoint:
-    - /sbin/tini
-    - --
-    - sh
-    - -ec
-    - |
-      cat > /container-init.d/sync-blocks.sh <<'END'
-      ipfs repo migrate
-      spec=$$(ipfs config Datastore.Spec)
-      synced=$$(printf %s "$$spec" | sed 's/"sync": false/"sync": true/')
-      [ "$$synced" = "$$spec" ] || ipfs config --json Datastore.Spec "$$synced"
-      END
-      exec start_ipfs "$$@"
-    - sh
-  # These are the image's arguments, and --api. A stop during the image's first start can leave the API on 127.0.0.1.
-  command: [daemon, --migrate=true, --agent-version-suffix=docker, --api=/ip4/0.0.0.0/tcp/5001]
-  restart: always
-
 services:
   peer-1:
     <<: *peer
     # Only this machine can connect to the API of peer 1, and no other machine to the rest.
     ports: ["127.0.0.1:9094:9094"]
-    volumes: ["peer-1:/data", "peers:/old"]
-    depends_on: [ipfs-1]
+    volumes: ["peer-1:/data", "peers:/old", "ipfs-1:/old-kubo"]
     environment:
       <<: *environment
       CLUSTER_PEERNAME: peer-1
       CLUSTER_ANNOUNCEMULTIADDRESS: /dns4/peer-1/tcp/9096
-      CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs-1/tcp/5001
       RAFT_NODE_OLD_PATH: /old/1
   peer-2:
     <<: *peer
-    volumes: ["peer-2:/data", "peers:/old"]
-    depends_on: [ipfs-2]
+    volumes: ["peer-2:/data", "peers:/old", "ipfs-2:/old-kubo"]
     environment:
       <<: *environment
       CLUSTER_PEERNAME: peer-2
       CLUSTER_ANNOUNCEMULTIADDRESS: /dns4/peer-2/tcp/9096
-      CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs-2/tcp/5001
       RAFT_NODE_OLD_PATH: /old/2
   peer-3:
     <<: *peer
-    volumes: ["peer-3:/data", "peers:/old"]
-    depends_on: [ipfs-3]
+    volumes: ["peer-3:/data", "peers:/old", "ipfs-3:/old-kubo"]
     environment:
       <<: *environment
       CLUSTER_PEERNAME: peer-3
       CLUSTER_ANNOUNCEMULTIADDRESS: /dns4/peer-3/tcp/9096
-      CLUSTER_IPFSHTTP_NODEMULTIADDRESS: /dns4/ipfs-3/tcp/5001
       RAFT_NODE_OLD_PATH: /old/3
-
-  ipfs-1:
-    <<: *ipfs
-    volumes: ["ipfs-1:/data/ipfs"]
-  ipfs-2:
-    <<: *ipfs
-    volumes: ["ipfs-2:/data/ipfs"]
-  ipfs-3:
-    <<: *ipfs
-    volumes: ["ipfs-3:/data/ipfs"]
 
 volumes:
   peer-1:
   peer-2:
   peer-3:
+  # A cluster from release 0.8 or earlier has its content in these three. In a new cluster they stay empty.
   ipfs-1:
   ipfs-2:
   ipfs-3:

@@ -1,13 +1,10 @@
 ---
-# A cluster of three peers, each with its own IPFS daemon (Kubo). Create the Secret first, as
-# docs/guide/deploy.md describes. Then run: kubectl apply -k packaging/kubernetes
+# A cluster of three peers. Each peer runs its own private IPFS daemon (Kubo). Create the Secret first,
+# as docs/guide/deploy.md describes. Then run: kubectl apply -k packaging/kubernetes
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: raft-node
 resources: [statefulset.yaml, services.yaml, disruption-budget.yaml]
-configMapGenerator:
-  - name: raft-node-kubo
-    files: [configure-kubo.sh]
 
 # Build packaging/Dockerfile, push the image to your registry, and name it here.
 images:

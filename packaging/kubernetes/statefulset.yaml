@@ -12,7 +12,6 @@ spec:
   template:
     metadata:
       labels: {app.kubernetes.io/name: raft-node}
-      annotations: {kubectl.kubernetes.io/default-container: peer}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -33,45 +32,18 @@ spec:
           labelSelector:
             matchLabels: {app.kubernetes.io/name: raft-node}
 
-      # Kubo is a sidecar: it starts before the peer, and stops after it.
-      initContainers:
-        - name: kubo
-          image: docker.io/ipfs/kubo:v0.43.1
-          restartPolicy: Always
-          ports:
-            - {name: swarm, containerPort: 4001}
-          # The kubelet cannot connect to an API on the pod's loopback address.
-          startupProbe:
-            exec: &kubo-answers
-              command: [ipfs, --api=/ip4/127.0.0.1/tcp/5001, diag, healthy]
-            periodSeconds: 2
-            timeoutSeconds: 10
-            failureThreshold: 900
-          livenessProbe:
-            exec: *kubo-answers
-            periodSeconds: 30
-            timeoutSeconds: 20
-            failureThreshold: 4
-          resources:
-            requests: {cpu: 100m, memory: 512Mi}
-          securityContext: &restricted
-            allowPrivilegeEscalation: false
-            capabilities: {drop: [ALL]}
-            readOnlyRootFilesystem: true
-          volumeMounts:
-            # The image declares a volume at this path, which would hide a mount further up.
-            - {name: data, mountPath: /data/ipfs, subPath: kubo}
-            - {name: kubo-settings, mountPath: /container-init.d, readOnly: true}
-
       containers:
         - name: peer
           image: raft-node
           imagePullPolicy: IfNotPresent
-          # An empty secret would let every pod join the cluster.
+          # A node may still have the image of release 0.8, which would start with an empty Kubo.
           command:
             - sh
             - -c
-            - ': "${CLUSTER_SECRET:?is empty in the Secret raft-node}"; exec entrypoint.sh daemon'
+            - |
+              command -v ipfs > /dev/null && exec entrypoint.sh daemon
+              echo 'error: this image has no Kubo. See "Upgrading from 0.8" in docs/guide/deploy.md' >&2
+              exit 2
           env:
             - name: CLUSTER_SECRET
               valueFrom:
@@ -103,9 +75,15 @@ spec:
               value: "raft-node,raft-node.$(NAMESPACE),raft-node.$(NAMESPACE).svc,\
                 raft-node.$(NAMESPACE).svc.cluster.local"
             - {name: CLUSTER_MDNSINTERVAL, value: 0s}
+            # Folders of release 0.8 and earlier name a Kubo in a sidecar, which this setting replaces.
+            - {name: CLUSTER_IPFSHTTP_NODEMULTIADDRESS, value: managed}
+            - {name: RAFT_NODE_OLD_KUBO, value: /old-kubo}
+            # Kubo gets a fixed port, so that a network policy can allow it.
+            - {name: CLUSTER_RAFTNODE_IPFSLISTENMULTIADDRESS, value: /ip4/0.0.0.0/tcp/4001}
           ports:
             - {name: api, containerPort: 9094}
             - {name: cluster, containerPort: 9096}
+            - {name: swarm, containerPort: 4001}
           startupProbe:
             httpGet: {path: /health/live, port: api}
             periodSeconds: 2
@@ -126,14 +104,16 @@ spec:
             preStop:
               sleep: {seconds: 5}
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
-          securityContext: *restricted
+            # The peer and its Kubo share these.
+            requests: {cpu: 200m, memory: 768Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+            readOnlyRootFilesystem: true
           volumeMounts:
             - {name: data, mountPath: /data, subPath: peer}
-
-      volumes:
-        - name: kubo-settings
-          configMap: {name: raft-node-kubo}
+            # A volume from release 0.8 or earlier has its content here. In a new volume this stays empty.
+            - {name: data, mountPath: /old-kubo, subPath: kubo}
 
   volumeClaimTemplates:
     - metadata:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 import yaml
 
@@ -25,7 +26,7 @@ _RELEASED = yaml.safe_load(Path(__file__).with_name("compose-of-aa3958b.yml").re
     "services"
 ]
 _PEERS = ("peer-1", "peer-2", "peer-3")
-_SECRET = "5e" * 32
+_DOT_ENV = {"CLUSTER_SECRET": "5e" * 32, "CLUSTER_RAFTNODE_APIUSERS": "admin:admin:password"}
 
 
 def test_each_peer_has_its_own_volume_a_health_check_and_returns_after_a_reboot() -> None:
@@ -35,14 +36,25 @@ def test_each_peer_has_its_own_volume_a_health_check_and_returns_after_a_reboot(
     assert {"always"} == {service["restart"] for service in _TODAY.values()}
 
 
+def test_each_peer_runs_a_managed_kubo_and_finds_the_repository_of_release_0_8() -> None:
+    assert tuple(_TODAY) == _PEERS
+    for number, service in enumerate(_TODAY.values(), 1):
+        variables = service["environment"]
+        assert "managed" == variables["CLUSTER_IPFSHTTP_NODEMULTIADDRESS"]
+        assert f"ipfs-{number}:{variables['RAFT_NODE_OLD_KUBO']}" in service["volumes"]
+
+
 def test_an_upgrade_without_build_cannot_reuse_the_released_image() -> None:
     """That image would ignore the old folders and the founders, and found three empty clusters."""
     assert _RELEASED["peer-1"]["image"] not in {service.get("image") for service in _TODAY.values()}
 
 
-def test_the_secret_has_no_default_and_its_file_is_ignored() -> None:
+@pytest.mark.parametrize("variable", ["CLUSTER_SECRET", "CLUSTER_RAFTNODE_APIUSERS"])
+def test_the_secret_and_the_password_have_no_default_and_their_file_is_ignored(
+    variable: str,
+) -> None:
     for name in _PEERS:
-        assert _TODAY[name]["environment"]["CLUSTER_SECRET"].startswith("${CLUSTER_SECRET:?")
+        assert _TODAY[name]["environment"][variable].startswith(f"${{{variable}:?")
     assert ".env" in (PROJECT / ".gitignore").read_text().splitlines()
     assert "**/.env" in (PROJECT / ".dockerignore").read_text().splitlines()
 
@@ -58,7 +70,7 @@ def test_the_build_context_has_all_that_the_image_copies() -> None:
 
 @pytest.mark.parametrize("name", _PEERS)
 def test_a_new_peer_is_a_founder_and_founds_no_cluster_alone(tmp_path: Path, name: str) -> None:
-    environ = _TODAY[name]["environment"] | {"CLUSTER_SECRET": _SECRET}
+    environ = _TODAY[name]["environment"] | _DOT_ENV | {"CLUSTER_IPFSHTTP_NODEMULTIADDRESS": ""}
     assert environ.pop("CLUSTER_RAFTNODE_PREVIOUSSECRET") is None  # Only .env sets it.
 
     made = create_folder(Folder(tmp_path), NewPeer(environ=environ))
@@ -89,13 +101,12 @@ class _Machine:
         for name, port in self._swarm_ports.items():
             text = text.replace(f"/dns4/{name}/tcp/9096", f"/ip4/127.0.0.1/tcp/{port}")
         for volume, mount in (each.split(":") for each in service["volumes"]):
-            text = re.sub(rf"(?<![\w/-]){mount}/", f"{self._root}/{volume}/", text)
+            text = re.sub(rf"(?<![\w/-]){mount}(?=/|$)", f"{self._root}/{volume}", text)
         return text
 
     def _environ(self, service: dict[str, Any]) -> dict[str, str]:
         given = {"IPFS_CLUSTER_PATH": "/data/ipfs-cluster"} | service.get("environment", {})
-        if "CLUSTER_SECRET" in given:
-            given["CLUSTER_SECRET"] = _SECRET
+        given |= {name: value for name, value in _DOT_ENV.items() if name in given}
         local = {
             name: self._local(value, service) for name, value in given.items() if value is not None
         }
@@ -112,7 +123,7 @@ class _Machine:
             for name in _PEERS:
                 (self._root / name).mkdir(exist_ok=True)
                 swarm_port, api_port = self._swarm_ports[name], self._api_ports[name]
-                peer = Daemon(self._root / name, f"http://127.0.0.1:{api_port}", "")
+                peer = Daemon(self._root / name, f"http://admin:password@127.0.0.1:{api_port}", "")
                 environ = self._environ(services[name]) | {
                     "CLUSTER_LISTENMULTIADDRESS": f"/ip4/127.0.0.1/tcp/{swarm_port}",
                     "CLUSTER_RESTAPI_HTTPLISTENMULTIADDRESS": f"/ip4/127.0.0.1/tcp/{api_port}",
@@ -132,9 +143,14 @@ class _Machine:
                 peer.process.wait()
 
 
-def _id_of(peer: Daemon, host: str = "localhost") -> str | None:
+def _id_of(peer: Daemon) -> str:
     with peer.http() as http:
-        return http.get("/id", headers={"host": f"{host}:9094"}).json().get("id")
+        return http.get("/id").json()["id"]
+
+
+def _status_without_password(peer: Daemon, host: str) -> int:
+    url = httpx.URL(peer.url).copy_with(userinfo=b"", path="/id")
+    return httpx.get(url, headers={"host": f"{host}:9094"}, timeout=60).status_code
 
 
 @pytest.mark.long
@@ -153,6 +169,7 @@ def test_the_peers_keep_the_cluster_of_the_released_file_and_answer_to_their_nam
     machine.use([sys.executable])
     with machine.up(_TODAY) as peers:
         assert [{cid}] * 3 == [pins_of(peer) for peer in peers]
-        assert ids == [_id_of(peer, name) for peer, name in zip(peers, _PEERS, strict=True)]
-        assert _id_of(peers[0], "peer-1.example") is None
+        assert ids == [_id_of(peer) for peer in peers]
+        assert [401] * 3 == list(map(_status_without_password, peers, _PEERS, strict=True))
+        assert 403 == _status_without_password(peers[0], "peer-1.example")
     assert all((tmp_path / name / "ipfs-cluster/raft").is_dir() for name in _PEERS)

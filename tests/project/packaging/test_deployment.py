@@ -1,6 +1,7 @@
 """The files in ``packaging/`` match the code."""
 
 import os
+import re
 import subprocess
 import tomllib
 from configparser import ConfigParser
@@ -31,10 +32,22 @@ def test_the_image_contains_all_packages() -> None:
     assert [] == [name for name in packages if f"\nCOPY {name} {name}\n" not in dockerfile]
 
 
+def test_the_image_has_the_release_of_kubo_that_the_tests_build() -> None:
+    module = (PROJECT / "tests/support/processes/go/kubo/go.mod").read_text()
+    [tested] = re.findall(r"github.com/ipfs/kubo (v\S+)", module)
+
+    for name in (
+        "packaging/Dockerfile",
+        "tests/system/deploy/images.py",
+        "tests/system/deploy/kubernetes_chart.yaml",
+    ):
+        assert [tested] == re.findall(r"ipfs/kubo:([\w.]+)", (PROJECT / name).read_text()), name
+
+
 @pytest.mark.parametrize(
     ("peer", "arguments", "expected"),
     [
-        ("", "-l debug daemon", ["init --consensus raft", "-l debug daemon"]),
+        ("", "-l debug daemon", ["init", "-l debug daemon"]),
         ("volume", "daemon", ["daemon"]),
         (".raft-node", "daemon", ["daemon"]),
         ("", "daemon -c other", ["daemon -c other"]),

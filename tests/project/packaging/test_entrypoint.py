@@ -18,6 +18,7 @@ from tests.support.paths import PROJECT
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the image has Linux's programs")
 
 _ENTRYPOINT = PROJECT / "packaging/entrypoint.sh"
+_WITHOUT_RIGHTS = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.geteuid() == 0)
 _OLD_PEER = {"identity.json": b"key", "service.json": b"{}", "raft/LOCK": b"", "raft/log/1": b"log"}
 
 
@@ -36,12 +37,17 @@ class _Container:
         return self.root / "old/1"
 
     @property
+    def old_kubo(self) -> Path:
+        return self.root / "old-kubo"
+
+    @property
     def environ(self) -> dict[str, str]:
         return {
             "PATH": f"{self.root}/bin:{os.defpath}",
             "HOME": str(self.root),
             "IPFS_CLUSTER_PATH": str(self.folder),
             "RAFT_NODE_OLD_PATH": str(self.old),
+            "RAFT_NODE_OLD_KUBO": str(self.old_kubo),
         }
 
     def install(self, name: str, script: str) -> None:
@@ -80,6 +86,38 @@ def test_only_the_daemon_gets_the_previous_secret_so_that_init_cannot_save_it(
     done = container.run("env", "CLUSTER_RAFTNODE_PREVIOUSSECRET=old")
 
     assert "init unset\ndaemon old\n" == done.stdout
+
+
+def test_new_peer_gets_the_default_kubo_unless_it_is_called_as_the_image_of_go(
+    tmp_path: Path,
+) -> None:
+    container = _container(tmp_path)
+    container.install("raft-node", 'echo "$*"')
+
+    assert "init\ndaemon\n" == container.run().stdout
+    as_go = container.run("env", "IPFS_CLUSTER_CONSENSUS=raft")
+    assert "init --consensus raft\ndaemon\n" == as_go.stdout
+
+
+@pytest.mark.parametrize(
+    ("saved", "variable", "is_outside"),
+    [
+        ("/ip4/127.0.0.1/tcp/5001", "", True),
+        ("/ip4/127.0.0.1/tcp/5001", "managed", False),
+        ("managed", "/dns4/ipfs-1/tcp/5001", True),
+        ("managed", "", False),
+        ("", "", False),
+    ],
+)
+def test_container_warns_of_a_kubo_outside(
+    tmp_path: Path, saved: str, variable: str, *, is_outside: bool
+) -> None:
+    container = _container(tmp_path)
+    (container.folder / "service.json").write_text(f'{{\n  "node_multiaddress": "{saved}"\n}}')
+
+    ran = container.run("env", f"CLUSTER_IPFSHTTP_NODEMULTIADDRESS={variable}")
+
+    assert ("daemon\n", is_outside) == (ran.stdout, "Upgrading from 0.8" in ran.stderr)
 
 
 # -- a stop
@@ -163,9 +201,8 @@ def test_peer_that_loses_its_volume_does_not_return_to_its_old_log(tmp_path: Pat
 def test_container_founds_no_cluster_beside_a_volume_that_it_cannot_enter(tmp_path: Path) -> None:
     container = _container(tmp_path, _OLD_PEER)
     container.old.parent.chmod(0o600)
-    without_rights = ["setpriv", "--bounding-set=-all", "--inh-caps=-all"] * (os.geteuid() == 0)
 
-    ran = container.run(*without_rights)
+    ran = container.run(*_WITHOUT_RIGHTS)
 
     container.old.parent.chmod(0o700)
     assert (2, "") == (ran.returncode, ran.stdout)
@@ -209,13 +246,92 @@ def test_container_that_cannot_take_over_refuses_to_start(
     assert before == _files(tmp_path)
 
 
+# -- the repository of an earlier Kubo
+
+
+def _with_old_kubo(root: Path) -> _Container:
+    """Return a container whose ``ipfs`` writes its arguments into the file ``config``."""
+    container = _container(root)
+    (container.folder / "service.json").touch()
+    container.old_kubo.mkdir()
+    for name in ("datastore_spec", "api"):
+        (container.old_kubo / name).touch()
+    container.install("ipfs", 'echo "$*" > "$IPFS_PATH/config"')
+    return container
+
+
+def test_link_to_the_old_repository_that_was_killed_after_any_command_is_completed(
+    tmp_path: Path,
+) -> None:
+    wanted = {"datastore_spec": b"", "config": b"config --json Addresses.Gateway []\n"}
+    for fatal in itertools.count(1):
+        container = _with_old_kubo(tmp_path / str(fatal))
+        for name in ("rm", "sync", "mkdir", "ln"):
+            real = "true" if name == "sync" else shutil.which(name)
+            kill = f'[ "$(wc -l < ~/calls)" != {fatal} ] || kill -9 $PPID'
+            container.install(name, f'{real} "$@" || exit; echo >> ~/calls; {kill}')
+        is_killed = container.run().returncode != 0
+
+        assert "daemon\n" == container.run().stdout
+        assert container.old_kubo == (container.folder / "kubo/repo").readlink()
+        assert wanted == _files(container.old_kubo)
+        if not is_killed:
+            break
+    assert fatal > 5
+
+
+def test_new_cluster_ignores_the_empty_volume_of_an_old_kubo(tmp_path: Path) -> None:
+    container = _container(tmp_path)
+    container.old_kubo.mkdir(mode=0o555)
+
+    ran = container.run(*_WITHOUT_RIGHTS)
+
+    assert ("init\ndaemon\n", "", []) == (ran.stdout, ran.stderr, [*container.folder.iterdir()])
+
+
+@pytest.mark.parametrize("name", ["repo", "repo.old"])
+def test_peer_keeps_a_repository_of_its_own_and_names_the_unused_one(
+    tmp_path: Path, name: str
+) -> None:
+    container = _with_old_kubo(tmp_path)
+    (container.folder / "kubo" / name).mkdir(parents=True)
+
+    ran = container.run()
+
+    assert ("daemon\n", True) == (ran.stdout, f"{container.old_kubo} is unused" in ran.stderr)
+    assert [name] == [each.name for each in (container.folder / "kubo").iterdir()]
+
+
+@pytest.mark.parametrize(
+    ("mode", "advice"),
+    [(0o555, "another user"), (0o000, "another user"), (0o700, "Stop the Kubo")],
+    ids=["read-only", "closed", "locked"],
+)
+def test_peer_does_not_start_without_its_old_repository(
+    tmp_path: Path, mode: int, advice: str
+) -> None:
+    container = _with_old_kubo(tmp_path)
+    container.install("ipfs", "exit 1")
+    container.old_kubo.chmod(mode)
+
+    ran = container.run(*_WITHOUT_RIGHTS)
+
+    container.old_kubo.chmod(0o700)
+    assert (2, "", True) == (ran.returncode, ran.stdout, advice in ran.stderr)
+    assert not (container.folder / "kubo").exists()
+    _check_cites(ran.stderr, "docs/guide/deploy.md")
+
+
 def test_refusal_cites_a_section_of_the_changelog_in_the_image(tmp_path: Path) -> None:
+    _check_cites(_container(tmp_path, {"service.json": b"{}"}).run().stderr, "CHANGELOG.md")
+
+
+def _check_cites(message: str, page: str) -> None:
+    """Check that ``message`` names the path of ``page`` in the image, and headings of that page."""
     dockerfile = (PROJECT / "packaging/Dockerfile").read_text()
     [version] = re.findall(r"FROM python:([\d.]+)-slim AS build", dockerfile)
     [venv] = re.findall(r"-m venv (\S+)", dockerfile)
-    headings = re.findall(r"(?m)^#+ (.+)$", (PROJECT / "CHANGELOG.md").read_text())
+    headings = re.findall(r"(?m)^#+ (.+)$", (PROJECT / page).read_text())
 
-    message = _container(tmp_path, {"service.json": b"{}"}).run().stderr
-
-    assert f" {venv}/lib/python{version}/site-packages/node/manual/CHANGELOG.md\n" in message
+    assert f" {venv}/lib/python{version}/site-packages/node/manual/{page}\n" in message
     assert set() < set(re.findall('"(.*?)"', message)) <= set(headings)

@@ -3,11 +3,10 @@
 ``make deploy-check`` runs them on a real Kubernetes.
 """
 
-import os
 import re
 import subprocess
+from pathlib import Path
 
-import pytest
 import yaml
 
 from node.config.founders import dns_names_of
@@ -22,7 +21,7 @@ OBJECTS = {
 }
 SET = OBJECTS["StatefulSet", "raft-node"]
 POD = SET["template"]["spec"]
-[PEER], [KUBO] = POD["containers"], POD["initContainers"]
+[PEER] = POD["containers"]
 VARIABLES = {each["name"]: each.get("value") or each["valueFrom"] for each in PEER["env"]}
 
 
@@ -47,11 +46,11 @@ def test_client_that_reads_block_by_block_stays_with_one_pod() -> None:
 
 
 def test_variables_and_probes_of_the_pod_are_in_the_manual() -> None:
-    pages = ("reference/settings.md", "guide/access.md")
+    pages = ("reference/settings.md", "guide/access.md", "guide/deploy.md")
     settings = "".join((PROJECT / "docs" / page).read_text() for page in pages)
     routes = yaml.safe_load((PROJECT / "docs/reference/openapi.yaml").read_text())
 
-    assert set(VARIABLES) - {"NAMESPACE"} <= set(re.findall(r"CLUSTER_\w+", settings))
+    assert set(VARIABLES) - {"NAMESPACE"} <= set(re.findall(r"(?:CLUSTER|RAFT_NODE)_\w+", settings))
     for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
         path, _, query = PEER[probe]["httpGet"]["path"].partition("?")
         route = routes["paths"][path]["get"]
@@ -59,9 +58,8 @@ def test_variables_and_probes_of_the_pod_are_in_the_manual() -> None:
         assert set(re.findall(r"(\w+)=", query)) <= {p["name"] for p in route.get("parameters", ())}
 
 
-@pytest.mark.parametrize("container", [PEER, KUBO], ids=["peer", "kubo"])
-def test_container_meets_the_restricted_standard_with_a_read_only_root(container: dict) -> None:
-    context = POD["securityContext"] | container["securityContext"]
+def test_container_meets_the_restricted_standard_with_a_read_only_root() -> None:
+    context = POD["securityContext"] | PEER["securityContext"]
     wanted = {
         "runAsNonRoot": True,
         "seccompProfile": {"type": "RuntimeDefault"},
@@ -73,13 +71,16 @@ def test_container_meets_the_restricted_standard_with_a_read_only_root(container
     assert wanted == {name: context[name] for name in wanted}
 
 
-def test_pod_has_no_default_secret_and_refuses_an_empty_one() -> None:
-    started = subprocess.run(
-        PEER["command"], env={"PATH": os.defpath, "CLUSTER_SECRET": ""}, capture_output=True
-    )
+def test_pod_refuses_an_image_without_kubo(tmp_path: Path) -> None:
+    """The image of release 0.8 would ignore the old repository, and start with an empty one."""
+    (tmp_path / "sh").symlink_to("/bin/sh")
 
-    assert b"CLUSTER_SECRET: is empty" in started.stderr
-    assert 0 != started.returncode
+    started = subprocess.run(PEER["command"], env={"PATH": str(tmp_path)}, capture_output=True)
+
+    assert (2, True) == (started.returncode, b"Upgrading from 0.8" in started.stderr)
+
+
+def test_pod_has_no_default_secret_or_password() -> None:
     assert "secretGenerator" not in KUSTOMIZATION
     for name in ("CLUSTER_SECRET", "CLUSTER_RAFTNODE_APIUSERS"):
         assert {"name", "key"} == VARIABLES[name]["secretKeyRef"].keys()
@@ -91,12 +92,9 @@ def test_pod_gets_the_previous_secret_and_starts_without_one() -> None:
     assert {"name": "raft-node", "key": "previous-secret", "optional": True} == source
 
 
-def test_api_of_kubo_listens_only_inside_the_pod() -> None:
-    [generated] = KUSTOMIZATION["configMapGenerator"]
-    [volume] = [each for each in POD["volumes"] if each["configMap"]["name"] == generated["name"]]
-    mounts = {each["mountPath"]: each["name"] for each in KUBO["volumeMounts"]}
-    script = (FOLDER / generated["files"][0]).read_text()
+def test_pod_runs_a_managed_kubo_and_finds_the_repository_of_release_0_8() -> None:
+    mounts = {each["mountPath"]: each["subPath"] for each in PEER["volumeMounts"]}
 
-    assert volume["name"] == mounts["/container-init.d"]
-    assert "command" not in KUBO, "only the image's entry point runs the script"
-    assert "\nipfs config Addresses.API /ip4/127.0.0.1/tcp/5001\n" in script
+    assert "initContainers" not in POD
+    assert "managed" == VARIABLES["CLUSTER_IPFSHTTP_NODEMULTIADDRESS"]
+    assert {"/data": "peer", VARIABLES["RAFT_NODE_OLD_KUBO"]: "kubo"} == mounts
