@@ -10,15 +10,18 @@ import pytest
 from tests.support.paths import PROJECT
 from tests.support.releases import extract_release
 from tests.system.deploy import secret_probe
-from tests.system.deploy.compose_machine import PEERS, Machine, container_of
-from tests.system.deploy.images import NAMES
+from tests.system.deploy.compose_machine import OUTSIDER, PEERS, Machine, container_of
+from tests.system.deploy.images import NAMES, PACKAGING_OF_0_8
 from tests.system.deploy.manual import blocks_of
+from tests.system.deploy.safety import EVERYTHING, Target
 
 *_START_BLOCKS, _ADD_SECRET, _REVOKE_SECRET = blocks_of("Docker")
 _COMPOSE_COMMANDS, _RUN_COMMANDS = (
     block.replace("\\\n", "").splitlines() for block in _START_BLOCKS
 )
 _MAKE_SECRET, _UP, _STATUS, _DOWN = _COMPOSE_COMMANDS
+_UPGRADE = blocks_of("Upgrading from 0.8")[0].replace("--build", "--no-build")
+"""The cases give the built image the names of ``up --build``, which saves three builds."""
 _PREVIOUS = "CLUSTER_RAFTNODE_PREVIOUSSECRET"
 
 _RELEASED_IMAGE = """
@@ -32,7 +35,7 @@ CMD ["daemon"]
 
 @pytest.fixture(scope="module")
 def shared_machine(tmp_path_factory, source, images, programs):
-    archives = [images[name] for name in ("python", "kubo", "raft-node")]
+    archives = [images[name] for name in ("python", "kubo", "raft-node", "0.8")]
     with Machine(tmp_path_factory.mktemp("podman"), source, archives, programs) as machine:
         machine.run("podman tag raft-node built")
         yield machine
@@ -47,9 +50,9 @@ def machine(shared_machine):
     shared_machine.run("podman tag built raft-node")
 
 
-def _use_built_image(machine):
+def _use_built_image(machine, image="built"):
     """Give the image the names that ``up --build`` would."""
-    machine.run("podman tag raft-node " + " ".join(f"raft-node_{peer}" for peer in PEERS))
+    machine.run(f"podman tag {image} " + " ".join(f"raft-node_{peer}" for peer in PEERS))
 
 
 def _start_cluster(machine):
@@ -72,7 +75,7 @@ def test_compose_file_is_valid_for_docker_and_needs_a_secret(machine):
     done = machine.run(config)
 
     assert done.stderr == ""
-    secret = (machine.folder / "project/packaging/.env").read_text().strip().partition("=")[2]
+    secret = (machine.folder / "project/packaging/.env").read_text().split()[0].partition("=")[2]
     services = json.loads(done.stdout)["services"]
     assert {secret} == {services[peer]["environment"]["CLUSTER_SECRET"] for peer in PEERS}
 
@@ -97,7 +100,7 @@ def test_compose_commands_of_the_manual_give_a_cluster_that_answers_to_its_names
     # This process has no terminal. Docker notices that by itself, and podman-compose needs -T.
     status = machine.run(_STATUS.replace(" exec ", " exec -T ")).stdout
     assert all(peer in status for peer in PEERS)
-    assert machine.sync_settings() == [True] * 3
+    machine.check_is_safe()
     machine.add_file()
     machine.check_files()
     rebound = machine.curl("--header 'Host: peer-1.example' http://peer-1:9094/id", check=False)
@@ -119,14 +122,17 @@ def test_compose_cluster_returns_after_a_crash_and_after_a_reboot(machine):
     machine.wait_until_healthy()
     assert machine.inspect(container_of("peer-2"))["RestartCount"] == 1
 
+    kubo = f"pgrep -x ipfs --ns {machine.inspect(container_of('peer-1'))['State']['Pid']}"
+    killed = machine.run(f"{kubo}; kill -9 $({kubo})").stdout.strip()
+    machine.wait_until(f"new=$({kubo}); [ $new != {killed} ]")  # A zombie would be listed, too.
+    machine.wait_until_healthy()
+    assert machine.inspect(container_of("peer-1"))["RestartCount"] == 0
+
     machine.run(f"podman stop {container_of('peer-2')} {container_of('peer-3')}")
     assert machine.inspect(container_of("peer-3"))["State"]["ExitCode"] == 0
     machine.wait_until(f"podman healthcheck run {container_of('peer-1')} || exit 0; exit 1")
     checks = machine.inspect(container_of("peer-1"))["State"]["Health"]["Log"]
     assert "not ready" in checks[-1]["Output"]
-
-    machine.run(f"podman stop --time 60 {container_of('ipfs-1')}")
-    assert machine.inspect(container_of("ipfs-1"))["State"]["ExitCode"] == 0
 
     machine.reboot()
     machine.wait_until_healthy()
@@ -146,7 +152,7 @@ def test_compose_commands_of_the_manual_revoke_the_old_secret(machine):
 
     _start_cluster(machine)
     old, members = secret(), machine.members()
-    peers = map(json.loads, machine.run("curl -sSf localhost:9094/peers").stdout.splitlines())
+    peers = map(json.loads, machine.run(machine.call("/peers")).stdout.splitlines())
     addresses = [f"/dns4/{peer['peername']}/tcp/9096/p2p/{peer['id']}" for peer in peers]
 
     machine.run(f"export CLUSTER_SECRET={old}\n{_ADD_SECRET}", timeout_s=1200)
@@ -177,6 +183,52 @@ def test_compose_peer_that_lost_its_volume_rejoins(machine):
     _lose_volume_of_first_peer(machine)
 
 
+def _wait_for_refusal(machine, cause):
+    """Wait until each peer has named ``cause`` and the upgrade step, and check that none has started."""
+    for peer in PEERS:
+        machine.wait_until(f"podman logs {container_of(peer)} 2>&1 | grep 'Upgrading from 0.8'")
+        log = machine.run(f"podman logs {container_of(peer)} 2>&1").stdout
+        assert (True, False) == (cause in log, "peer ID" in log)
+
+
+def test_compose_upgrade_from_0_8_keeps_the_content_and_makes_it_private(machine):
+    _use_built_image(machine, NAMES["0.8"])
+    shutil.copy(PACKAGING_OF_0_8 / "compose.yml", machine.folder / "project/packaging/released.yml")
+    machine.run('echo "CLUSTER_SECRET=$(openssl rand -hex 32)" > packaging/.env')
+    machine.run("docker compose -f packaging/released.yml up --detach --no-build")
+    machine.wait_until_healthy()
+    machine.add_file()
+    members = machine.members()
+    assert EVERYTHING == machine.target("peer-1", "ipfs-1").readable_by(OUTSIDER)
+
+    # A user who has not read the step meets three refusals.
+    refused = machine.run(_UP, check=False)
+    assert (True, True) == (refused.returncode != 0, "Upgrading from 0.8" in refused.stderr)
+    assert members == machine.members()
+    up = "CLUSTER_RAFTNODE_APIUSERS=a:admin:b docker compose -f packaging/compose.yml up -d --no-build"
+    machine.run(up)
+    _wait_for_refusal(machine, "this image has no Kubo")
+    _use_built_image(machine)
+    machine.run(f"{up} --force-recreate")
+    _wait_for_refusal(machine, "may still run, and publish the content")
+
+    # The step is interrupted after a crash of a Kubo, and within the change of the owner.
+    machine.run(f"podman kill {container_of('ipfs-2')}")
+    machine.run(_UPGRADE.partition("docker run")[0])
+    volume = "$(podman volume inspect --format '{{.Mountpoint}}' raft-node_ipfs-1)"
+    machine.run(f"chown -R 9096:9096 {volume}/blocks {volume}/config; {_UPGRADE.splitlines()[-1]}")
+    _wait_for_refusal(machine, "belongs to another user")
+
+    for _ in range(2):
+        machine.run(_UPGRADE)
+        machine.wait_until_healthy()
+        assert members == machine.members()
+        machine.check_files()
+        machine.add_file()
+    machine.check_is_safe()
+    _lose_volume_of_first_peer(machine)
+
+
 def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
     _use_built_image(machine)
     release = extract_release("aa3958b", machine.folder / "release")
@@ -194,7 +246,6 @@ def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
     assert machine.curl("http://peer-1:9094/id", check=False).returncode != 0
     machine.add_file()
     members = machine.members()
-    assert machine.sync_settings() == [False] * 3
 
     misplaced = machine.run(
         "podman run --rm -v raft-node_peers:/data raft-node_peer-1", check=False
@@ -205,9 +256,9 @@ def test_compose_upgrade_takes_over_the_folders_of_the_released_file(machine):
     assert "### The compose file" in notes.stdout
 
     machine.run(_MAKE_SECRET)
-    machine.compose("up --detach --no-build --remove-orphans")
+    machine.run(_UPGRADE)
     machine.wait_until_healthy()
-    assert machine.sync_settings() == [True] * 3
+    machine.check_is_safe()
     assert members == machine.members()
     machine.add_file()
     machine.check_files()
@@ -255,8 +306,9 @@ def test_container_commands_of_the_manual_found_a_cluster_of_three_machines(mach
     build, *commands = _RUN_COMMANDS
     machine.run(f"{_MAKE_SECRET}; {build}", timeout_s=2400)
     machine.run("podman network create --subnet 10.0.0.0/24 --gateway 10.0.0.254 lan")
+    idle = f"{NAMES['python']} sleep infinity"
     for n in (1, 2, 3):
-        machine.run(f"podman run -d --name host-{n} --network lan --ip 10.0.0.{n} {NAMES['kubo']}")
+        machine.run(f"podman run -d --name host-{n} --network lan --ip 10.0.0.{n} {idle}")
         pid = machine.inspect(f"host-{n}")["State"]["Pid"]
         for command in commands:
             own = command.replace("raft-node:/", f"data-{n}:/").replace(
@@ -265,10 +317,15 @@ def test_container_commands_of_the_manual_found_a_cluster_of_three_machines(mach
             machine.run(f"nsenter --target {pid} --net {own}")
     for n in (1, 2, 3):
         machine.wait_until(f"podman exec peer-{n} raft-node health ready")
-        machine.wait_until(f"podman exec host-{n} ipfs --api /ip4/127.0.0.1/tcp/5001 id")
 
     machine.run("head -c 600000 /dev/urandom > ../upload; podman cp ../upload peer-1:/tmp/upload")
     added = machine.run("podman exec peer-1 raft-node add --quieter --wait /tmp/upload").stdout
 
     for n in (1, 2, 3):
         machine.run(f"podman exec peer-{n} raft-node cat {added.strip()} | cmp - ../upload")
+    inside = "podman exec -i peer-1"
+    target = Target(machine.run, "127.0.0.1", peer=inside, ipfs=f"{inside} ipfs")
+    other_user = (
+        "podman run --rm -i --user 12345 --network container:host-1 --entrypoint python built"
+    )
+    target.check_is_safe(other_user, machine.password())

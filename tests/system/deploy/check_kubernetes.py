@@ -14,8 +14,10 @@ import pytest
 
 from keys.identity import Identity
 from tests.system.deploy import secret_probe
-from tests.system.deploy.kubernetes_cluster import Cluster, commands_of_manual
+from tests.system.deploy.images import NAMES, PACKAGING_OF_0_8
+from tests.system.deploy.kubernetes_cluster import OUTSIDER, Cluster, commands_of_manual
 from tests.system.deploy.kubernetes_node import start_node, wait_for
+from tests.system.deploy.manual import blocks_of
 from tests.system.deploy.sandbox import Sandbox
 
 _MANIFESTS = "packaging/kubernetes"
@@ -25,7 +27,7 @@ ipfs config --json Addresses.Swarm '["/ip4/0.0.0.0/tcp/4001"]'
 ipfs config Routing.Type none
 ipfs config Plugins.Plugins.telemetry.Config.Mode off
 """
-"""Kubo then dials nobody by itself, so only the peers can connect the daemons."""
+"""A Kubo in a sidecar then dials nobody by itself, so only the peers can connect the daemons."""
 _SCRIPT_WITH_BOOTSTRAP = """
 export CLUSTER_ANNOUNCEMULTIADDRESS=/dns4/$(hostname).cluster/tcp/9096
 [ -f "$IPFS_CLUSTER_PATH/service.json" ] || ipfs-cluster-service init
@@ -40,17 +42,26 @@ exec ipfs-cluster-service daemon --bootstrap "/dns4/cluster-0.cluster/tcp/9096/p
 def node(images, programs, tmp_path_factory):
     folder = tmp_path_factory.mktemp("kubernetes")
     with Sandbox(folder, programs) as sandbox:
-        start_node(sandbox, [images[name] for name in ("pause", "kubo", "raft-node")])
+        start_node(sandbox, [images[name] for name in ("pause", "kubo", "raft-node", "0.8")])
+        wait_for(lambda: sandbox.run("kubectl get serviceaccounts -o name").stdout, "an account")
+        sandbox.run(
+            f"kubectl run outsider --image {NAMES['raft-node']} --image-pull-policy Never "
+            "--command -- sleep infinity; kubectl wait --for condition=Ready pod/outsider --timeout 5m"
+        )
         yield sandbox
     for name in ("containerd", "volumes"):
         shutil.rmtree(folder / name)
 
 
-def _applied(node, source, user=None):
-    """Yield the cluster that the manual starts. Only Kubo's network and the ``user`` differ."""
+def _copy_manifests(node, origin, tag="latest"):
     folder = node.folder / _MANIFESTS
-    shutil.copytree(source / _MANIFESTS, folder, dirs_exist_ok=True)
-    _edit(folder / "configure-kubo.sh", "^ipfs repo migrate$", rf"\g<0>{_OFFLINE_KUBO}")
+    shutil.copytree(origin, folder, dirs_exist_ok=True)
+    _edit(folder / "kustomization.yaml", "newTag: latest", f'newTag: "{tag}"')
+
+
+def _applied(node, user=None):
+    """Yield the cluster that the manual starts from the copied manifests. Only the ``user`` differs."""
+    folder = node.folder / _MANIFESTS
     if user:
         _edit(folder / "statefulset.yaml", r"(runAsUser|fsGroup): \d+", rf"\1: {user}")
     try:
@@ -91,8 +102,8 @@ def _check_daemons_are_connected(cluster):
     """Pin content that one Kubo has. The others can get it only over IPFS."""
     pod = f"{cluster.name}-0"
     add = f"echo {secrets.token_hex()} | ipfs add --quiet"
-    cid = cluster.kubectl(f"exec {pod} -c kubo -- sh -c '{add}'").strip()
-    cluster.kubectl(f"exec {pod} -c peer -- raft-node pin add --wait --wait-timeout 4m {cid}")
+    cid = cluster.kubectl(f"exec {pod} -- sh -c '{add}'").strip()
+    cluster.kubectl(f"exec {pod} -- raft-node pin add --wait --wait-timeout 4m {cid}")
     assert all(cid in cluster.held_by(name) for name in cluster.pods())
 
 
@@ -100,19 +111,16 @@ class TestManifests:
     @pytest.fixture(scope="class")
     @classmethod
     def cluster(cls, node, source):
-        yield from _applied(node, source)
+        _copy_manifests(node, source / _MANIFESTS)
+        yield from _applied(node)
 
-    def test_other_pod_reaches_only_the_api_and_needs_a_password(self, cluster):
-        address = cluster.pods()["raft-node-0"]["status"]["podIP"]
+    def test_other_pod_reads_nothing_without_a_password_or_the_key(self, cluster):
         curl = "exec raft-node-1 -- curl -s -m 60 -o /dev/null -w '%{http_code} %{exitcode}'"
         service = "http://raft-node.raft-node:9094/id"
-        refused = "000 7"
 
         assert cluster.kubectl(f"{curl} {service}") == "401 0"
         assert cluster.kubectl(f"{curl} -u admin:{cluster.password} {service}") == "200 0"
-        assert cluster.kubectl(f"{curl} -X POST http://127.0.0.1:5001/api/v0/id") == "200 0"
-        for port in (5001, 8080):
-            assert cluster.kubectl(f"{curl} http://{address}:{port} || :") == refused
+        cluster.check_is_safe()
 
     def test_service_keeps_a_client_with_one_pod(self, cluster):
         assert len({cluster.get("/id")[0]["id"] for _ in range(12)}) == 1
@@ -204,19 +212,60 @@ class TestOtherUser:
     @pytest.fixture(scope="class")
     @classmethod
     def cluster(cls, node, source):
-        yield from _applied(node, source, user=1000650000)
+        _copy_manifests(node, source / _MANIFESTS)
+        yield from _applied(node, user=1000650000)
 
     def test_deletion_of_all_pods(self, cluster):
-        for container in ("peer", "kubo"):
-            assert cluster.kubectl(f"exec raft-node-0 -c {container} -- id -u") == "1000650000\n"
+        assert cluster.kubectl("exec raft-node-0 -- id -u") == "1000650000\n"
         _replace_all_pods(cluster, lambda: cluster.kubectl("delete pods --all"))
+
+
+class TestUpgrade:
+    @pytest.fixture(scope="class")
+    @classmethod
+    def cluster(cls, node):
+        _copy_manifests(node, PACKAGING_OF_0_8 / "kubernetes", "0.8")
+        script = node.folder / _MANIFESTS / "configure-kubo.sh"
+        _edit(script, "^ipfs repo migrate$", rf"\g<0>{_OFFLINE_KUBO}")
+        yield from _applied(node)
+
+    def test_upgrade_from_0_8_keeps_the_content_and_makes_it_private(self, cluster, source):
+        def kubo_ids():
+            ask = f"-c {cluster.kubo} -- ipfs id --format '<id>'"
+            return [cluster.kubectl(f"exec {pod} {ask}") for pod in cluster.pods()]
+
+        def last_pod_has_refused():
+            log = cluster.sandbox.run("kubectl -n raft-node logs raft-node-2", check=False).stdout
+            return "Upgrading from 0.8" in log
+
+        cluster.kubo = "kubo"
+        with cluster.under_writes(pods_afterwards=3):
+            assert {"blocks"} == cluster.target("raft-node-0").readable_by(OUTSIDER)
+        members, kubos, step = cluster.members(), kubo_ids(), blocks_of("Upgrading from 0.8")[1]
+
+        # With the old image, the rollout stops at its first pod.
+        _copy_manifests(cluster.sandbox, source / _MANIFESTS, "0.8")
+        cluster.kubectl(f"apply -k {_MANIFESTS}")
+        wait_for(last_pod_has_refused, "a refusal of the old image")
+
+        _copy_manifests(cluster.sandbox, source / _MANIFESTS)
+        cluster.kubo = "peer"
+        with cluster.under_writes(pods_afterwards=3):
+            cluster.sandbox.run(step, timeout_s=1200)
+        cluster.check_each_pod_has_the_files()
+        _replace_all_pods(cluster, lambda: cluster.kubectl("delete pods --all"))
+        cluster.sandbox.run(step)
+
+        assert (members, kubos) == (cluster.members(), kubo_ids())
+        cluster.check_each_pod_has_the_files()
+        cluster.check_is_safe()
 
 
 class TestExistingChart:
     @pytest.fixture(scope="class")
     @classmethod
-    def cluster(cls, node, source):
-        script = (source / _MANIFESTS / "configure-kubo.sh").read_text()
+    def cluster(cls, node):
+        script = (PACKAGING_OF_0_8 / "kubernetes/configure-kubo.sh").read_text()
         [sync] = [each for each in script.split("\n\n") if "Datastore.Spec" in each]
         password, key = secrets.token_hex(), json.loads(Identity.generate().to_json())
         node.run(f"""
@@ -232,7 +281,7 @@ class TestExistingChart:
               --from-literal BOOTSTRAP_PEER_PRIV_KEY={key["private_key"]}
         """)
         cls._apply(node, _SCRIPT_WITH_BOOTSTRAP)
-        return Cluster(node, "cluster", "api", password)
+        return Cluster(node, "cluster", "api", password, kubo="kubo")
 
     @staticmethod
     def _apply(node, script):

@@ -13,6 +13,7 @@ import pytest
 from node.daemon.late_addresses import WAIT_S
 from tests.support.paths import PROJECT
 from tests.support.processes.go_build import build_ipfs
+from tests.system.deploy.safety import EVERYTHING, Target, is_synced
 from tests.system.deploy.sandbox import Sandbox
 from tests.system.deploy.systemd_machine import SERVICE_JSON, Machine, wait_until
 
@@ -71,6 +72,27 @@ def test_manual_installs_a_unit_that_systemd_accepts(machine, read_back):
     assert "raft-node" == machine.run(f"ps -o user:20= {machine.unit('MainPID')}").stdout.strip()
     machine.run("sudo -u nobody raft-node status")
     read_back()
+
+
+def test_other_account_reads_nothing_from_the_peer_of_the_manual(machine):
+    """The case ends the system's Kubo, which is no part of the manual, and starts all three APIs."""
+    machine.set("ipfs_connector.ipfshttp.node_multiaddress", "managed")
+    machine.set("api.ipfsproxy.listen_multiaddress", "/ip4/127.0.0.1/tcp/9095")
+    machine.run("systemctl stop ipfs; systemctl restart raft-node")
+    try:
+        machine.wait_until_ready()
+        repository = "/var/lib/raft-node/peer/kubo/repo"
+        peer = f"sudo -u raft-node env IPFS_PATH={repository}"
+        target = Target(machine.run, "127.0.0.1", peer=peer, ipfs=f"{peer} ipfs")
+        key = machine.file(f"{repository}/swarm.key").read_text()
+
+        assert set() == target.readable_by("sudo -u nobody python3")
+        assert machine.run(f"sudo -u nobody ls {repository}", check=False).returncode
+        assert EVERYTHING == target.readable_by("python3", swarm_key=key)
+        assert is_synced(machine.run, peer)
+        assert "1 of 1 voters" in machine.run("sudo raft-node status").stdout
+    finally:
+        machine.run("systemctl start ipfs")
 
 
 def test_seven_restarts_leave_the_peer_running(machine, read_back):
@@ -244,7 +266,7 @@ def test_unit_runs_a_managed_kubo_through_kills_and_a_reboot(machine):
         return machine.run("pgrep -u raft-node -x ipfs", check=False).stdout.split()
 
     folder = "/var/lib/raft-node/managed"
-    machine.run(f"sudo -u raft-node raft-node init --ipfs managed -c {folder}")
+    machine.run(f"sudo -u raft-node raft-node init -c {folder}")
     machine.write(UNIT, machine.file(UNIT).read_text().replace("/var/lib/raft-node/peer", folder))
     machine.run("systemctl daemon-reload; systemctl restart raft-node")
     machine.wait_until_ready()
@@ -279,7 +301,7 @@ def test_kubo_on_another_disk_names_the_setting_that_the_manual_gives(machine):
         wait_until(lambda: text in machine.run("raft-node status", check=False).stdout, text)
 
     folder, override = "/var/lib/raft-node/moving", f"{UNIT}.d/override.conf"
-    machine.run(f"sudo -u raft-node raft-node init --ipfs managed -c {folder}")
+    machine.run(f"sudo -u raft-node raft-node init -c {folder}")
     machine.write(UNIT, machine.file(UNIT).read_text().replace("/var/lib/raft-node/peer", folder))
     machine.run(f"mkdir -p {UNIT}.d; systemctl daemon-reload; systemctl restart raft-node")
     machine.wait_until_ready()

@@ -8,12 +8,14 @@ import shutil
 from pathlib import Path
 
 from tests.support.waiting import until
-from tests.system.deploy.images import syncs_blocks
 from tests.system.deploy.podman import set_up_podman
+from tests.system.deploy.safety import Target
 from tests.system.deploy.sandbox import Sandbox
 
 PEERS = ("peer-1", "peer-2", "peer-3")
 PATIENCE_S = 600
+OUTSIDER = "podman run --rm -i --network raft-node_default --entrypoint python built"
+"""The Python of another container in the cluster's network."""
 
 # Unlike podman, Docker gives a container with a read-only root no /tmp in memory.
 _DOCKER = """#!/bin/sh
@@ -99,6 +101,17 @@ class Machine:
     def inspect(self, container):
         return json.loads(self.run(f"podman container inspect {container}").stdout)[0]
 
+    def password(self):
+        """Return the password in ``packaging/.env``, or "" before there is one."""
+        return self.run("sed -n 's/.*=admin:admin://p' packaging/.env || :").stdout.strip()
+
+    def call(self, path, arguments=""):
+        """Return the command that calls the API at the published port."""
+        return f"curl -sSf {self._login()} {arguments} http://localhost:9094{path}"
+
+    def _login(self):
+        return f"--user admin:{password}" if (password := self.password()) else ""
+
     def curl(self, arguments, **options):
         """Run curl in a container of its own, in the cluster's network."""
         return self.run(
@@ -109,39 +122,43 @@ class Machine:
 
     def members(self):
         """Return the sorted IDs of the members, which the published port tells."""
-        listed = self.run("curl -sSf http://localhost:9094/peers").stdout
+        listed = self.run(self.call("/peers")).stdout
         return sorted(json.loads(line)["id"] for line in listed.splitlines())
 
     def add_file(self):
         """Upload a new file through the published port, and wait until all IPFS daemons have it."""
         content = os.urandom(600_000)
         (self.folder / "tmp/upload").write_bytes(content)
-        added = self.run("curl -sSf -F file=@../tmp/upload http://localhost:9094/add").stdout
+        added = self.run(self.call("/add", "-F file=@../tmp/upload")).stdout
         cid = json.loads(added.splitlines()[-1])["cid"]
         self.files[cid] = content
-        self.wait_until(
-            f"[ $(curl -sSf http://localhost:9094/pins/{cid} | grep -o '\"pinned\"' | wc -l) = 3 ]"
-        )
+        self.wait_until(f"[ $({self.call(f'/pins/{cid}')} | grep -o '\"pinned\"' | wc -l) = 3 ]")
 
-    def _wait_for_kubo(self, number):
-        """Return the command that calls this Kubo, when its daemon responds."""
-        ipfs = f"podman exec {container_of(f'ipfs-{number}')} ipfs --api /ip4/127.0.0.1/tcp/5001"
-        self.wait_until(f"{ipfs} id")
-        return ipfs
+    def target(self, peer, kubo=None):
+        """Return the service ``peer`` as a ``Target``. ``kubo`` names the service of its Kubo."""
+        [network] = self.inspect(container_of(peer))["NetworkSettings"]["Networks"].values()
+        ipfs = f"podman exec {container_of(kubo or peer)} ipfs"
+        inside = f"podman exec -i {container_of(peer)}"
+        return Target(self.run, network["IPAddress"], peer=inside, ipfs=ipfs)
 
-    def sync_settings(self):
-        """Return for each running Kubo whether it syncs its blocks."""
-        specs = (self.run(f"{self._wait_for_kubo(n)} config Datastore.Spec") for n in (1, 2, 3))
-        return [syncs_blocks(each.stdout) for each in specs]
+    def check_is_safe(self):
+        """Check each peer against an outsider, and that only the peers run."""
+        running = self.run("podman ps --all --format '{{.Names}}'").stdout.split()
+        assert [container_of(peer) for peer in PEERS] == sorted(running)
+        for peer in PEERS:
+            self.target(peer).check_is_safe(OUTSIDER, self.password())
+            self.wait_until(
+                f"[ $(podman exec {container_of(peer)} ipfs swarm peers | wc -l) -ge 2 ]"
+            )
 
     def check_files(self):
         """Read each file from each peer by its name, and from the disk of each IPFS daemon."""
         assert self.files
         read = self.folder / "tmp/read"
-        for number, peer in enumerate(PEERS, 1):
-            ipfs = self._wait_for_kubo(number)
+        for peer in PEERS:
+            ipfs = f"podman exec {container_of(peer)} ipfs"
             for cid, content in self.files.items():
-                self.curl(f"--output read http://{peer}:9094/ipfs/{cid}")
+                self.curl(f"{self._login()} --output read http://{peer}:9094/ipfs/{cid}")
                 assert content == read.read_bytes()
                 self.run(f"{ipfs} pin ls {cid}; {ipfs} --offline cat {cid} > {read}")
                 assert content == read.read_bytes()

@@ -9,7 +9,7 @@ import pytest
 from tests.support.conda_forge import install
 from tests.support.paths import PROJECT
 from tests.system.deploy.base_system import CACHE, containerd, debian_with_wheels, podman_compose
-from tests.system.deploy.images import build_image, stand_ins
+from tests.system.deploy.images import build_images, stand_ins
 
 _CONDA_PACKAGES = {
     "kubernetes": [
@@ -46,7 +46,7 @@ def images(base_system, source, tmp_path_factory):
     """The archive of each image, by its key in ``images.NAMES``."""
     archives = stand_ins(base_system)
     folder = tmp_path_factory.mktemp("image")
-    yield archives | {"raft-node": build_image(source, archives["python"], folder)}
+    yield archives | build_images(source, archives, folder)
     shutil.rmtree(folder)
 
 

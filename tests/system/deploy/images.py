@@ -5,7 +5,6 @@ layout of Kubo's own image: BusyBox, tini, gosu, and the start scripts from Kubo
 It has telemetry and Kubo's public configuration service switched off.
 """
 
-import json
 import shutil
 import subprocess
 import tempfile
@@ -13,6 +12,7 @@ from pathlib import Path
 
 from tests.support.paths import PROJECT
 from tests.support.processes.go_build import build_ipfs
+from tests.support.releases import extract_release
 from tests.system.deploy.base_system import CACHE, cached
 from tests.system.deploy.podman import set_up_podman
 from tests.system.deploy.sandbox import Sandbox
@@ -22,7 +22,21 @@ NAMES = {
     "kubo": "docker.io/ipfs/kubo:v0.43.1",
     "pause": "localhost/pause:latest",
     "raft-node": "localhost/raft-node:latest",
+    "0.8": "localhost/raft-node:0.8",
 }
+PACKAGING_OF_0_8 = Path(__file__).with_name("packaging-of-6f1cf11")
+"""The compose file, the manifests and the entry point of release 0.8, unchanged."""
+
+_IMAGE_OF_0_8 = f"""
+FROM {NAMES["raft-node"]}
+USER 0
+RUN rm /usr/local/bin/ipfs
+USER 9096
+COPY entrypoint.sh /usr/local/bin/
+COPY . /release
+ENV PYTHONPATH=/release
+"""
+"""This image has the code and the entry point of release 0.8, and today's libraries."""
 
 _PATH = "PATH=/usr/local/bin:/usr/local/sbin:/usr/sbin:/usr/bin:/sbin:/bin"
 _STAND_INS = f"""
@@ -74,24 +88,20 @@ def stand_ins(debian):
     return {name: folder / f"{name}.tar" for name in names}
 
 
-def build_image(source, python_archive, folder):
-    """Build ``packaging/Dockerfile`` of the tree ``source`` in ``folder``, and return the archive."""
-    name = NAMES["raft-node"]
+def build_images(source, archives, folder):
+    """Build ``packaging/Dockerfile`` of the tree ``source`` and the image of 0.8. Return their archives."""
+    release = extract_release("6f1cf11", folder / "release")
+    shutil.copy(PACKAGING_OF_0_8 / "entrypoint.sh", release)
+    (release / "Containerfile").write_text(_IMAGE_OF_0_8)
+    contexts = {"raft-node": f"--file '{source}/packaging/Dockerfile' '{source}'", "0.8": "release"}
     with Sandbox(folder) as sandbox:
-        set_up_podman(sandbox, [python_archive])
-        sandbox.run(
-            f"podman build --pull-never --network none --tag {name} "
-            f"--file '{source}/packaging/Dockerfile' '{source}'",
-            timeout_s=1800,
-        )
-        sandbox.run(f"podman save --quiet --output raft-node.tar {name}; podman rmi --all --force")
-    return folder / "raft-node.tar"
-
-
-def syncs_blocks(spec):
-    """Tell whether flatfs syncs, from the output of ``ipfs config Datastore.Spec``."""
-    [flatfs] = [each for each in json.loads(spec)["mounts"] if each["type"] == "flatfs"]
-    return flatfs["sync"]
+        set_up_podman(sandbox, [archives["python"], archives["kubo"]])
+        for key, context in contexts.items():
+            build = f"podman build --pull-never --network none --tag {NAMES[key]} {context}"
+            sandbox.run(build, timeout_s=1800)
+            sandbox.run(f"podman save --quiet --output {key}.tar {NAMES[key]}")
+        sandbox.run("podman rmi --all --force")
+    return {key: folder / f"{key}.tar" for key in contexts}
 
 
 def _kubo_source():

@@ -8,10 +8,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.system.deploy import kubernetes_client
-from tests.system.deploy.images import syncs_blocks
 from tests.system.deploy.kubernetes_node import wait_for
 from tests.system.deploy.manual import blocks_of
+from tests.system.deploy.safety import Target, is_synced
 
+OUTSIDER = "kubectl exec -i outsider -- python"
+"""The Python of a pod in another namespace."""
 _UPLOADS = 4
 """So many uploads are acknowledged before a disturbance, and again after it."""
 
@@ -23,10 +25,13 @@ def commands_of_manual(words):
 
 
 class Cluster:
-    """The StatefulSet ``name`` in the namespace of that name. Clients call ``service``."""
+    """The StatefulSet ``name`` in the namespace of that name. Clients call ``service``.
 
-    def __init__(self, sandbox, name, service, password):
-        self.sandbox, self.name, self.password = sandbox, name, password
+    ``kubo`` names the container that runs Kubo.
+    """
+
+    def __init__(self, sandbox, name, service, password, kubo="peer"):
+        self.sandbox, self.name, self.password, self.kubo = sandbox, name, password, kubo
         self._folder = Path(tempfile.mkdtemp(prefix="client-", dir=sandbox.folder))
         address = self.kubectl(f"get service {service} -o jsonpath={{.spec.clusterIP}}")
         self._url = f"http://{address}:9094"
@@ -49,6 +54,22 @@ class Cluster:
     def members(self):
         """Return the ID of each member by its name."""
         return {peer["peername"] or peer["id"]: peer["id"] for peer in self.get("/peers")}
+
+    def _inside(self, pod, container):
+        return f"kubectl -n {self.name} exec -i {pod} -c {container} --"
+
+    def target(self, pod):
+        host, ipfs = self.pods()[pod]["status"]["podIP"], f"{self._inside(pod, self.kubo)} ipfs"
+        return Target(self.sandbox.run, host, peer=self._inside(pod, "peer"), ipfs=ipfs)
+
+    def check_is_safe(self):
+        for pod in self.pods():
+            self.target(pod).check_is_safe(OUTSIDER, self.password)
+
+    def check_each_pod_has_the_files(self):
+        """Read each acknowledged file from each pod, and not through the service."""
+        for pod in self.pods().values():
+            self.sandbox.run(self._client("read", f"http://{pod['status']['podIP']}:9094"))
 
     def acknowledged(self):
         return [each["cid"] for each in kubernetes_client.results(self._folder) if "cid" in each]
@@ -85,9 +106,11 @@ class Cluster:
             summary = f"{len(errors)} of {len(results)} uploads failed in {took_s:.0f} s"
             sys.stdout.write("\n".join(["", summary, *dict.fromkeys(errors), ""]))
 
-    def _client(self, command):
+    def _client(self, command, url=None):
         program = f"'{sys.executable}' '{kubernetes_client.__file__}' {command}"
-        return f"cd '{self._folder}'; URL={self._url} PASSWORD={self.password} exec {program}"
+        return (
+            f"cd '{self._folder}'; URL={url or self._url} PASSWORD={self.password} exec {program}"
+        )
 
     def _wait_for_uploads(self):
         wanted = len(self.acknowledged()) + _UPLOADS
@@ -103,7 +126,7 @@ class Cluster:
             containers = status["containerStatuses"] + status.get("initContainerStatuses", [])
             assert [each for each in containers if each["restartCount"]] == []
         for name in pods:
-            assert syncs_blocks(self.kubectl(f"exec {name} -c kubo -- ipfs config Datastore.Spec"))
+            assert is_synced(self.sandbox.run, self._inside(name, self.kubo))
         # The limit is below repair_after, so the automatic repair cannot be what restores a copy.
         wait_for(lambda: not self.short_of_copies(), "all copies", timeout_s=240)
         self.sandbox.run(self._client("read"))
@@ -120,7 +143,9 @@ class Cluster:
 
     def held_by(self, pod):
         """Return the CIDs that the Kubo of ``pod`` has pinned."""
-        return self.kubectl(f"exec {pod} -c kubo -- ipfs pin ls --type recursive --quiet").split()
+        return self.kubectl(
+            f"exec {pod} -c {self.kubo} -- ipfs pin ls -t recursive --quiet"
+        ).split()
 
     def _describe(self):
         script = f"""k="kubectl -n {self.name}"; $k get pods,pvc -o wide; $k get events | tail -n 30

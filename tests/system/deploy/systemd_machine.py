@@ -54,6 +54,7 @@ class Machine:
         )
         self.run("cd /root/source\n" + "".join(blocks_of("systemd")), timeout_s=1800)
         self.wait_until_ready()
+        assert "managed Kubo" in self.run("journalctl --sync; journalctl -u raft-node").stdout
         self.set("ipfs_connector.ipfshttp.node_multiaddress", "/ip4/127.0.0.1/tcp/5001")
         self.run("systemctl restart raft-node")
 
