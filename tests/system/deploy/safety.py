@@ -52,5 +52,6 @@ class Target:
         """Check the syncs, and that an outsider gets nothing. With the keys, it must get everything."""
         key = self._run(f"{self._peer} sh -c 'cat $IPFS_PATH/swarm.key'").stdout
         assert is_synced(self._run, self._peer)
-        assert set() == self.readable_by(python)
-        assert EVERYTHING == self.readable_by(python, password=password, swarm_key=key)
+        without_keys = self.readable_by(python)
+        with_keys = self.readable_by(python, password=password, swarm_key=key)
+        assert (set(), EVERYTHING) == (without_keys, with_keys), (without_keys, with_keys)
