@@ -7,7 +7,7 @@
 # - A folder has a peer only if it has service.json, which `init` writes last.
 # - The old folder loses its identity.json before its copy gets the folder's name. So the two never both
 #   run, and a peer that later loses its volume does not return with an outdated log.
-# - The old repository stays where it is. It loses its gateway before the peer gets the link to it.
+# - The old repository stays where it is. The peer gets a link to it, and makes it private at its start.
 set -eu
 
 # Linux drops a signal for process 1 unless it has a handler. A shell runs its handler at once only in `wait`.
@@ -29,19 +29,6 @@ refuse() {
     echo "See $section in the output of:" >&2
     echo "  docker run --rm --entrypoint cat IMAGE $manual/$page" >&2
     exit 2
-}
-
-link_old_kubo() {
-    echo "Taking over the repository of Kubo in $old_kubo" >&2
-    # A killed Kubo leaves this file, and `ipfs` would then call that Kubo.
-    rm -f "$old_kubo/api"
-    # Kubo's image opens a gateway, which has no password. The peer itself resets the other addresses.
-    step env IPFS_PATH="$old_kubo" ipfs config --json Addresses.Gateway '[]' ||
-        refuse "cannot change the repository in $old_kubo. Stop the Kubo that uses it"
-    step sync -f "$old_kubo"
-    (umask 077 && mkdir -p "$folder/kubo")
-    ln -s "$old_kubo" "$folder/kubo/repo"
-    step sync -f "$folder"
 }
 
 take_over() {
@@ -114,7 +101,10 @@ if [ -d "$old_kubo" ] && { [ -e "$old_kubo/datastore_spec" ] || [ ! -x "$old_kub
     [ -w "$old_kubo" ] || refuse "this peer's content is in $old_kubo, which belongs to another user." \
         "The Kubo container of that volume may still run, and publish the content"
     if [ -z "$(ls -A "$folder/kubo" 2>/dev/null)" ]; then
-        link_old_kubo
+        echo "Taking over the repository of Kubo in $old_kubo" >&2
+        (umask 077 && mkdir -p "$folder/kubo")
+        ln -s "$old_kubo" "$folder/kubo/repo"
+        step sync -f "$folder"
     elif [ "$(readlink "$folder/kubo/repo")" != "$old_kubo" ]; then
         echo "warning: the repository in $old_kubo is unused, because $folder/kubo has another one" >&2
     fi

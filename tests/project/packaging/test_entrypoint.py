@@ -250,23 +250,19 @@ def test_container_that_cannot_take_over_refuses_to_start(
 
 
 def _with_old_kubo(root: Path) -> _Container:
-    """Return a container whose ``ipfs`` writes its arguments into the file ``config``."""
     container = _container(root)
     (container.folder / "service.json").touch()
     container.old_kubo.mkdir()
-    for name in ("datastore_spec", "api"):
-        (container.old_kubo / name).touch()
-    container.install("ipfs", 'echo "$*" > "$IPFS_PATH/config"')
+    (container.old_kubo / "datastore_spec").touch()
     return container
 
 
 def test_link_to_the_old_repository_that_was_killed_after_any_command_is_completed(
     tmp_path: Path,
 ) -> None:
-    wanted = {"datastore_spec": b"", "config": b"config --json Addresses.Gateway []\n"}
     for fatal in itertools.count(1):
         container = _with_old_kubo(tmp_path / str(fatal))
-        for name in ("rm", "sync", "mkdir", "ln"):
+        for name in ("mkdir", "ln", "sync"):
             real = "true" if name == "sync" else shutil.which(name)
             kill = f'[ "$(wc -l < ~/calls)" != {fatal} ] || kill -9 $PPID'
             container.install(name, f'{real} "$@" || exit; echo >> ~/calls; {kill}')
@@ -274,10 +270,10 @@ def test_link_to_the_old_repository_that_was_killed_after_any_command_is_complet
 
         assert "daemon\n" == container.run().stdout
         assert container.old_kubo == (container.folder / "kubo/repo").readlink()
-        assert wanted == _files(container.old_kubo)
+        assert {"datastore_spec": b""} == _files(container.old_kubo)
         if not is_killed:
             break
-    assert fatal > 5
+    assert fatal > 3
 
 
 def test_new_cluster_ignores_the_empty_volume_of_an_old_kubo(tmp_path: Path) -> None:
@@ -302,22 +298,15 @@ def test_peer_keeps_a_repository_of_its_own_and_names_the_unused_one(
     assert [name] == [each.name for each in (container.folder / "kubo").iterdir()]
 
 
-@pytest.mark.parametrize(
-    ("mode", "advice"),
-    [(0o555, "another user"), (0o000, "another user"), (0o700, "Stop the Kubo")],
-    ids=["read-only", "closed", "locked"],
-)
-def test_peer_does_not_start_without_its_old_repository(
-    tmp_path: Path, mode: int, advice: str
-) -> None:
+@pytest.mark.parametrize("mode", [0o555, 0o000], ids=["read-only", "closed"])
+def test_peer_does_not_start_without_its_old_repository(tmp_path: Path, mode: int) -> None:
     container = _with_old_kubo(tmp_path)
-    container.install("ipfs", "exit 1")
     container.old_kubo.chmod(mode)
 
     ran = container.run(*_WITHOUT_RIGHTS)
 
     container.old_kubo.chmod(0o700)
-    assert (2, "", True) == (ran.returncode, ran.stdout, advice in ran.stderr)
+    assert (2, "", True) == (ran.returncode, ran.stdout, "another user" in ran.stderr)
     assert not (container.folder / "kubo").exists()
     _check_cites(ran.stderr, "docs/guide/deploy.md")
 
