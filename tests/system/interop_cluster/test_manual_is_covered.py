@@ -29,6 +29,8 @@ _TESTED_ELSEWHERE = {
     },
     "system/interop_cluster/test_sockets.py": {"Unix sockets"},
     "system/interop_cluster/test_takeover.py": {"Who leads"},
+    "unit/node/http/test_other_accounts.py": {"Without a password"},
+    "unit/node/http/test_request_log.py": {"Who changed what"},
     "unit/node/http/test_roles.py": {"Tokens", "The role of each route"},
 }
 """Files below ``tests/``, each with the sections whose subject it tests."""

@@ -23,6 +23,7 @@ def test_a_pod_leaves_a_go_leader_and_returns_with_its_content(
     ) as cluster:
         go, pod = cluster.members
         let_go_lead(pod)
+        pod.set_secrets("")  # The empty variable removes only the Go peer's secret.
         pod.arguments = ("--upgrade", "--bootstrap", go.multiaddr, "--leave")
         pod.start()
         cluster.wait_until_ready()
