@@ -338,6 +338,8 @@ def _with_kubo(folder: Folder, peer: NewPeer, earlier: ServiceJSON | None) -> Ne
     # The setting records the operator's choice. Without it, the peer joins only a private cluster.
     if (peer.environ.get(_KUBO_VARIABLE) if named is None else named) == MANAGED:
         defaults[_NETWORK_VARIABLE] = defaults.get(_NETWORK_VARIABLE) or "private"
+    if peer.ipfs_network or IPFS_NETWORK in peer.settings:
+        defaults.pop(_NETWORK_VARIABLE, None)
     # As variables, these values give way to all that the operator has set.
     variables = {name: value for name, value in defaults.items() if isinstance(value, str)}
     return replace(peer, environ={**variables, **peer.environ})

@@ -666,7 +666,7 @@ FAULTS = (
     _fault(
         "an upload commits although a needed holder is full",
         "content.transfer.delivery:Delivery.gather",
-        " and not is_any_full",
+        " and not is_lasting",
         "",
         managed_phase.REFUSED,
         world=_managed("refuse_upload", bounds=("limit",)),

@@ -83,6 +83,7 @@ def test_init_without_a_secret_needs_a_choice_of_kubo(run, folder, monkeypatch):
     assert "--ipfs ADDRESS" in ran.err
     assert "--ipfs-network public" in ran.err
     assert not folder.path.exists()
+    assert 0 == run("init", "--ipfs", "managed", "--ipfs-network", "public").code
 
 
 def test_empty_variable_leaves_the_secret_of_the_file(run, folder, monkeypatch):
