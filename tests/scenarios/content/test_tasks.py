@@ -83,7 +83,7 @@ async def test_status_and_manual_list_each_task_of_a_member_once(cluster: Cluste
     [status] = (await machine.request("GET /raft/status")).objects
     assert [task["name"] for task in status["tasks"]] == sorted(made) == sorted(set(made))
     described = _tasks_in_table("node/work/README.md")
-    assert sorted(described) == sorted([*made, "founders", "managed-kubo"])
+    assert sorted(described) == sorted([*made, "founders", "managed-kubo", "member-kubos"])
     # The guide gives one remedy for most tasks, and lists those that need another.
     assert set() < set(_tasks_in_table("docs/guide/monitor.md")) <= set(described)
 

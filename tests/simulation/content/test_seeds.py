@@ -107,7 +107,7 @@ def test_short_run_with_power_failures_counts_only_durable_copies() -> None:
     fixed = _SHORT | {"requests": requests, "kubo_s": 0.002, "fault_pause_s": 4}
     calm = {"has_go_holder": False, "loses_member": False, "procedures": ()}
     managed = {"is_managed": True, "sync_s": 5, "undoes_record": True}
-    journals = [run_seed(n, **fixed, **calm, **managed, faults=POWER_FAULTS) for n in (1, 2)]
+    journals = [run_seed(n, **fixed, **calm, **managed, faults=POWER_FAULTS) for n in (2, 4)]
 
     for journal in journals:
         assert journal.violation is None, "\n".join(journal.lines)
