@@ -91,6 +91,8 @@ class Record:
 
     def end(self, file: LineWriter | None) -> None:
         """Log the request if it is a change, and add it to ``file`` in any case."""
+        # With this cycle, only the garbage collector could free a request, which slows all pins.
+        del self.scope[_RECORD]
         if self.is_change and logger.isEnabledFor(logging.INFO):
             # ``logger.info`` would also search the stack for its caller, for each pin.
             line = self._as_change()
