@@ -20,12 +20,14 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from starlette.types import Message, Scope, Send
+import trio
+from starlette.types import Scope
 
 from node.config.settings import APIConfig
 from node.errors import ConfigError
 from node.escaping import json_text
 from node.http.roles import login_of
+from node.http.server.response import ResponseWriter
 from node.monitoring.log_output import LineWriter
 
 logger = logging.getLogger("node.requests")
@@ -39,8 +41,8 @@ _PROXY_CHANGE: Final = re.compile(r"/api/v0/(?:add|pin/(?:add|rm|update))(?:/|$)
 _NOT_PRINTABLE: Final = re.compile(rb"[^!#-~]")
 _MAX_SUBJECTS: Final = 8
 _MAX_SUBJECT_CHARS: Final = 200
-_RECORD: Final = "record"
-"""The key of a request's ``Record`` in its ASGI scope."""
+_NOTES: Final = "notes"
+"""The key of a request's ``_Notes`` in its ASGI scope."""
 
 
 class Client(NamedTuple):
@@ -53,98 +55,103 @@ class Client(NamedTuple):
 
 
 @dataclass(slots=True)
-class Record:
-    """One request, and how it was answered."""
+class _Notes:
+    """What a handler knows about its request."""
 
-    scope: Scope
-    client: Client
-    is_change: bool
-    _send: Send
-    _status: int = 0
-    _sent_bytes: int = 0
-    _problem: str = "cut off, so the outcome is unknown"
     subjects: list[str] = field(default_factory=list)
     subject_count: int = 0
     failed_lines: int = 0
 
-    @classmethod
-    def begin(cls, scope: Scope, client: Client, send: Send, config: APIConfig) -> Record:
-        """Return the record of a new request. Pass its :meth:`send` to the application."""
-        is_change = scope["method"] not in _READS and scope["path"] != "/token"
-        if config.section == "api.ipfsproxy":
-            is_change = is_change and bool(_PROXY_CHANGE.match(scope["path"]))
-        record = scope[_RECORD] = cls(scope, client, is_change, send)
-        return record
-
-    async def send(self, message: Message) -> None:
-        """Note a part of the response, and send it."""
-        match message["type"]:
-            case "http.response.start":
-                self._status = message["status"]
-            case "http.response.body":
-                self._sent_bytes += len(message.get("body", b""))
-                if not message.get("more_body"):
-                    self._problem = ""
-            case _ if any(value for _, value in message["headers"]):
-                self._problem = "ended with an error"
-        await self._send(message)
-
-    def end(self, file: LineWriter | None) -> None:
-        """Log the request if it is a change, and add it to ``file`` in any case."""
-        # With this cycle, only the garbage collector could free a request, which slows all pins.
-        del self.scope[_RECORD]
-        if self.is_change and logger.isEnabledFor(logging.INFO):
-            # ``logger.info`` would also search the stack for its caller, for each pin.
-            line = self._as_change()
-            logger.handle(logger.makeRecord(logger.name, logging.INFO, "", 0, line, (), None))
-        if file:
-            file.write(self._in_common_format())
-
-    def _as_change(self) -> str:
-        what = " ".join([self.scope["method"], self._target(), *self.subjects])
-        if more := self.subject_count - len(self.subjects):
-            what += f" and {more} more"
-        if login := login_of(self.scope):
-            who = f"user {json_text(login.name)}"
-        else:
-            who = "nobody known" if self.client.account is None else f"uid {self.client.account}"
-        result = str(self._status or "no answer")
-        if self.failed_lines:
-            result += f", lines that failed: {self.failed_lines}"
-        if self._problem:
-            result += f", {self._problem}"
-        return f"{what} by {who} from {self.client.address}: {result}"
-
-    def _in_common_format(self) -> str:
-        """Return a line in the Common Log Format, which Go writes too."""
-        login, scope = login_of(self.scope), self.scope
-        host = quote(re.sub(r"^\[|\]?:\d+$", "", self.client.address), safe=":/")
-        return (
-            f"{host} - {quote(login.name) if login else '-'} [{time.strftime('%d/%b/%Y:%H:%M:%S %z')}] "
-            f'"{scope["method"]} {self._target()} HTTP/{scope["http_version"]}" '
-            f"{self._status or '-'} {self._sent_bytes}"
-        )
-
-    def _target(self) -> str:
-        target: bytes = self.scope["raw_path"]
-        if shown := _SHOWN_PARAMETER.findall(self.scope["query_string"]):
-            target += b"?" + b"&".join(shown)
-        return _NOT_PRINTABLE.sub(lambda found: b"%%%02X" % found[0][0], target).decode("ascii")
-
 
 def note_subject(scope: Scope, *texts: str) -> None:
     """Log this request as a change of ``texts``, which are CIDs or members that its path does not name."""
-    if record := scope.get(_RECORD):
-        record.is_change = True
-        record.subject_count += len(texts)
-        shown = texts[: _MAX_SUBJECTS - len(record.subjects)]
-        record.subjects += (json_text(text[:_MAX_SUBJECT_CHARS]) for text in shown)
+    notes: _Notes = scope.setdefault(_NOTES, _Notes())
+    notes.subject_count += len(texts)
+    shown = texts[: _MAX_SUBJECTS - len(notes.subjects)]
+    notes.subjects += (json_text(text[:_MAX_SUBJECT_CHARS]) for text in shown)
 
 
 def note_failed_lines(scope: Scope, count: int) -> None:
     """Count lines of a list that are not known to be done. The response has status 200 all the same."""
-    if record := scope.get(_RECORD):
-        record.failed_lines += count
+    scope.setdefault(_NOTES, _Notes()).failed_lines += count
+
+
+class RequestLog:
+    """The log of one server.
+
+    The pins of one commit end together, and are logged together. One by one, the lines would take a tenth of
+    the time of these requests.
+    """
+
+    def __init__(self, *, is_of_proxy: bool) -> None:
+        self.file: LineWriter | None = None
+        """Gets a line for each request."""
+        self._is_of_proxy = is_of_proxy
+        self._ended: list[tuple[Client, Scope, ResponseWriter]] = []
+
+    def add(self, client: Client, scope: Scope, response: ResponseWriter) -> None:
+        """Log a request that has ended, in the next turn of the event loop."""
+        if self.file or scope["method"] not in _READS:
+            if not self._ended:
+                trio.lowlevel.current_trio_token().run_sync_soon(self.flush)
+            self._ended.append((client, scope, response))
+
+    def flush(self) -> None:
+        """Log the requests that have ended."""
+        ended, self._ended = self._ended, []
+        is_enabled = logger.isEnabledFor(logging.INFO)
+        for client, scope, response in ended:
+            if is_enabled and self._is_change(scope):
+                line = _as_change(client, scope, response)
+                # ``logger.info`` would also search the stack for its caller.
+                logger.handle(logger.makeRecord(logger.name, logging.INFO, "", 0, line, (), None))
+            if self.file:
+                self.file.write(_in_common_format(client, scope, response))
+
+    def _is_change(self, scope: Scope) -> bool:
+        if scope["method"] in _READS:
+            return False
+        if self._is_of_proxy:
+            return _NOTES in scope or bool(_PROXY_CHANGE.match(scope["path"]))
+        return bool(scope["path"] != "/token")
+
+
+def _as_change(client: Client, scope: Scope, response: ResponseWriter) -> str:
+    what, result = f"{scope['method']} {_target(scope)}", str(response.status or "no answer")
+    if notes := scope.get(_NOTES):
+        more = notes.subject_count - len(notes.subjects)
+        what = " ".join([what, *notes.subjects]) + (f" and {more} more" if more else "")
+        result += f", lines that failed: {notes.failed_lines}" if notes.failed_lines else ""
+    if not response.is_complete:
+        result += ", cut off, so the outcome is unknown"
+    elif response.has_error_trailer:
+        result += ", ended with an error"
+    if login := login_of(scope):
+        who = f"user {json_text(login.name)}"
+    else:
+        who = "nobody known" if client.account is None else f"uid {client.account}"
+    return f"{what} by {who} from {client.address}: {result}"
+
+
+def _in_common_format(client: Client, scope: Scope, response: ResponseWriter) -> str:
+    """Return a line in the Common Log Format, which Go writes too."""
+    host, login = quote(re.sub(r"^\[|\]?:\d+$", "", client.address), safe=":/"), login_of(scope)
+    return (
+        f"{host} - {quote(login.name) if login else '-'} [{time.strftime('%d/%b/%Y:%H:%M:%S %z')}] "
+        f'"{scope["method"]} {_target(scope)} HTTP/{scope["http_version"]}" '
+        f"{response.status or '-'} {response.body_bytes}"
+    )
+
+
+def _target(scope: Scope) -> str:
+    target: bytes = scope["raw_path"]
+    if (query := scope["query_string"]) and (shown := _SHOWN_PARAMETER.findall(query)):
+        target += b"?" + b"&".join(shown)
+    return _NOT_PRINTABLE.sub(_percent_encoded, target).decode("ascii")
+
+
+def _percent_encoded(found: re.Match[bytes]) -> bytes:
+    return b"%%%02X" % found[0][0]
 
 
 @contextmanager

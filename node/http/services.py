@@ -90,5 +90,6 @@ def bind_servers(
             server = APIServer.bind(service.config_in(config), max_connections=most, hosts=hosts)
             servers[service] = stack.enter_context(closing(server))
             server.peer_id = peer_id
-            server.log_file = stack.enter_context(open_log_file(server.config))
+            server.log.file = stack.enter_context(open_log_file(server.config))
+            stack.callback(server.log.flush)
         yield servers

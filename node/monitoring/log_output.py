@@ -23,6 +23,7 @@ _FACT_COLOUR: Final = "\x1b[36m"
 _TIME_COLOUR: Final = "\x1b[2m"
 _PLAIN: Final = "\x1b[0m"
 _FULL_PIPE_S: Final = 0.1
+_BATCH_LINES: Final = 1000
 _BATCH_S: Final = 0.02
 """The pause after a write. A thread that woke for each line would slow the requests that log one."""
 
@@ -40,7 +41,7 @@ class LineWriter(logging.Handler):
     def __init__(self, stream: RawIOBase | BytesIO) -> None:
         super().__init__()
         self._stream = stream
-        self._lines: queue.Queue[str | None] = queue.Queue(limits.MAX_QUEUED_LOG_LINES)
+        self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._lost = 0
         self._thread = threading.Thread(target=self._write, name="log", daemon=True)
         self._thread.start()
@@ -50,22 +51,22 @@ class LineWriter(logging.Handler):
 
     def write(self, line: str) -> None:
         """Queue ``line``, which has no line break at its end."""
-        try:
-            self._lines.put_nowait(line)
-        except queue.Full:
+        if self._lines.qsize() < limits.MAX_QUEUED_LOG_LINES:
+            self._lines.put(line)
+        else:
             self._lost += 1
 
     def close(self) -> None:
         """Write the queued lines, for at most ``LOG_FLUSH_S``. ``logging`` calls this at exit, too."""
         if self._thread.is_alive():
-            with suppress(queue.Full):
-                self._lines.put(None, timeout=limits.LOG_FLUSH_S)
-                self._thread.join(limits.LOG_FLUSH_S)
+            self._lines.put(None)
+            self._thread.join(limits.LOG_FLUSH_S)
         super().close()
 
     def _write(self) -> None:
         while True:
-            queued = [self._lines.get(), *(self._lines.get() for _ in range(self._lines.qsize()))]
+            queued = [self._lines.get()]
+            queued += (self._lines.get() for _ in range(min(self._lines.qsize(), _BATCH_LINES)))
             lines = [line for line in queued if line is not None]
             lost, self._lost = self._lost, 0
             if lost:
@@ -81,7 +82,8 @@ class LineWriter(logging.Handler):
                     data = data[written or 0 :]
             if None in queued:
                 return
-            time.sleep(_BATCH_S)
+            if len(queued) < _BATCH_LINES:
+                time.sleep(_BATCH_S)
 
 
 class LogOutput:

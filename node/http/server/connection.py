@@ -3,12 +3,12 @@
 import math
 import socket
 import struct
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Final, Literal, TypeAlias
 
 import trio
-from starlette.types import ASGIApp, Message
+from starlette.types import ASGIApp, Message, Scope
 
 from node import limits
 from node.config.settings import APIConfig
@@ -40,8 +40,13 @@ class Connection:
         config: APIConfig,
         scheme: Scheme,
         address: Address | None = None,
+        on_end: Callable[[Scope, ResponseWriter], None] = lambda *_: None,
     ) -> None:
-        """``app`` answers the requests of ``client``, who connected to the socket at ``address``."""
+        """``app`` answers the requests of ``client``, who connected to the socket at ``address``.
+
+        ``on_end`` learns of each request when it has ended, also if it was cancelled.
+        """
+        self._on_end = on_end
         self._address = address
         self._scheme = scheme
         self._client = client
@@ -88,6 +93,8 @@ class Connection:
         except APIError as error:
             await exchange.answer_error(error)
         finally:
+            if self._request:
+                self._on_end(request.scope, exchange.response)
             self._request, self._client.is_idle = None, True
         return exchange.response.is_complete and request.keeps_alive
 

@@ -28,18 +28,21 @@ class ResponseWriter:
         self._head = b""
         self._is_chunked = self._has_trailers = False
         self.is_started = self.is_complete = False
+        self.status = self.body_bytes = 0
+        self.has_error_trailer = False
         self.ends_with_connection = False
         """Whether only the end of the connection tells the client that the body is complete (HTTP/1.0)."""
 
     def encode(self, message: Message) -> bytes:
         """Return the bytes to send for ``message``. The head is sent with the first part of the body."""
         if message["type"] == "http.response.start":
-            self.is_started = True
+            self.is_started, self.status = True, message["status"]
             self._has_trailers = message.get("trailers", False)
             self._head = self._encode_head(message["status"], message.get("headers", []))
             return b""
         if message["type"] == "http.response.trailers":
             self.is_complete = True
+            self.has_error_trailer = any(value for _, value in message["headers"])
             data = _encode_headers(message["headers"]) + b"\r\n" if self._is_chunked else b""
         else:
             is_last = not message.get("more_body", False)
@@ -51,6 +54,7 @@ class ResponseWriter:
         return head + data
 
     def _encode_body(self, body: bytes, *, is_last: bool) -> bytes:
+        self.body_bytes += len(body)
         if not self._is_chunked:
             return body
         chunk = b"%x\r\n%b\r\n" % (len(body), body) if body else b""

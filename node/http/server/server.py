@@ -26,10 +26,9 @@ from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError, Failure
 from node.http.read_places import ReadPlaces
-from node.http.request_log import Client, Record
+from node.http.request_log import Client, RequestLog
 from node.http.server.binding import Address, Binding, Hosts, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
-from node.monitoring.log_output import LineWriter
 
 _log = logging.getLogger(__name__)
 
@@ -49,7 +48,7 @@ class APIServer:
     max_connections: int
     peer_id: str = ""
     """The peer that this server belongs to. It refuses a request that is meant for another one."""
-    log_file: LineWriter | None = None
+    log: RequestLog = field(init=False)
     _app: ASGIApp = field(init=False)
     """Answers requests while the server runs."""
     _connections: dict[ClientStream, Connection] = field(default_factory=dict)
@@ -63,6 +62,7 @@ class APIServer:
 
     def __post_init__(self) -> None:
         self._read_places = ReadPlaces(self.max_connections)
+        self.log = RequestLog(is_of_proxy=self.config.section == "api.ipfsproxy")
 
     @classmethod
     def bind(
@@ -220,7 +220,9 @@ class APIServer:
             busy = APIError(503, "too many requests at once", headers=RETRY_SOON)
             app = Failure.of(busy).response()
         client = ClientStream(stream, self._waiting)
-        connection = Connection(client, app, self.config, scheme, address)
+        connection = Connection(
+            client, app, self.config, scheme, address, partial(self.log.add, sender)
+        )
         self._connections[client] = connection
         try:
             await connection.run()
@@ -258,11 +260,7 @@ class APIServer:
 
     async def _answer(self, sender: Client, scope: Scope, receive: Receive, send: Send) -> None:
         scope["state"].update(read_places=self._read_places, account=sender.account)
-        record = Record.begin(scope, sender, send, self.config)
-        try:
-            await self._app_for(scope)(scope, receive, record.send)
-        finally:
-            record.end(self.log_file)
+        await self._app_for(scope)(scope, receive, send)
 
     def _app_for(self, scope: Scope) -> ASGIApp:
         """Return the application, unless the request is for another peer, or only asks which peer this is."""

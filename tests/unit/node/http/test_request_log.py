@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 import httpx
 import pytest
 import trio
+import trio.testing
 from starlette.responses import Response
 
 from node.config import Folder, ServiceJSON, load_config
@@ -21,7 +22,7 @@ from node.daemon.preflight import check_files
 from node.errors import ConfigError
 from node.http.json_objects import StreamResponse
 from node.http.pinning_service import build_pinning_service
-from node.http.request_log import Client, Record, open_log_file
+from node.http.request_log import open_log_file
 from node.http.rest.app import build_app
 from node.http.server.server import APIServer
 from node.http.services import REST_API, bind_servers
@@ -67,10 +68,9 @@ def test_each_change_gets_one_line_without_a_secret(consensus, tmp_path, lines):
     ] == lines()
 
 
-def test_without_users_the_line_names_the_account(url, lines):
-    with httpx.Client(base_url=url) as http:
-        http.post(f"/pins/{CID}")
-        http.get("/version")  # The server has logged the first request when it answers this one.
+def test_without_users_the_line_names_the_account(consensus, tmp_path, lines):
+    with serving(consensus, tmp_path) as url:
+        httpx.post(f"{url}/pins/{CID}")
     assert [f"POST /pins/{CID} by uid {os.geteuid()} from ADDRESS: 200"] == lines()
 
 
@@ -114,6 +114,7 @@ async def test_proxy_logs_its_changes_but_no_command_of_kubo(tmp_path, lines):
                 f"{server.urls[0]}/api/v0/pin/rm", headers={"Origin": "https://a.example"}
             )
             stop.set()
+    await trio.testing.wait_all_tasks_blocked()
     who = f"by uid {os.geteuid()} from ADDRESS"
     assert [
         f'POST /api/v0/pin/add "{CID}" {who}: 200',
@@ -136,20 +137,21 @@ async def test_line_of_an_upload_or_a_pinning_request_names_the_cid(tmp_path, li
                 await nursery.start(server.run, app, stop := trio.Event())
                 await http.post(server.urls[0] + path, **body)
                 stop.set()
+    await trio.testing.wait_all_tasks_blocked()
     assert [f'POST /add "{CID}"', f'POST /pins "{CID}"'] == [
         each.split(" by ")[0] for each in lines()
     ]
 
 
 async def logged(app, tmp_path):
-    async def send(_):
-        pass
-
-    scope = {"method": "POST", "path": "/add", "raw_path": b"/add", "query_string": b""}
-    record = Record.begin(scope, Client("here"), send, api_config(tmp_path))
+    server = APIServer.bind(api_config(tmp_path, listen_multiaddrs=()))
+    ours, theirs = trio.testing.memory_stream_pair()
     with trio.move_on_after(1):
-        await app(scope, None, record.send)
-    record.end(None)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(server.run, app, trio.Event())
+            await server.serve_stream(theirs, "here")
+            await ours.send_all(b"POST /add HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    await trio.testing.wait_all_tasks_blocked()
 
 
 async def test_request_that_does_not_end_well_is_not_logged_as_done(
