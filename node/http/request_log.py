@@ -79,8 +79,7 @@ def note_failed_lines(scope: Scope, count: int) -> None:
 class RequestLog:
     """The log of one server.
 
-    The pins of one commit end together, and are logged together. One by one, the lines would take a tenth of
-    the time of these requests.
+    The pins of one commit end together, and are logged together, which is several times faster.
     """
 
     def __init__(self, *, is_of_proxy: bool) -> None:
@@ -100,11 +99,13 @@ class RequestLog:
         """Log the requests that have ended."""
         ended, self._ended = self._ended, []
         is_enabled = logger.isEnabledFor(logging.INFO)
+        # A new record for each line would read the clock, the process and the thread again.
+        shared = vars(logger.makeRecord(logger.name, logging.INFO, "", 0, "", (), None))
         for client, scope, response in ended:
             if is_enabled and self._is_change(scope):
-                line = _as_change(client, scope, response)
-                # ``logger.info`` would also search the stack for its caller.
-                logger.handle(logger.makeRecord(logger.name, logging.INFO, "", 0, line, (), None))
+                record = logging.LogRecord.__new__(logging.LogRecord)
+                record.__dict__ = shared | {"msg": _as_change(client, scope, response)}
+                logger.handle(record)
             if self.file:
                 self.file.write(_in_common_format(client, scope, response))
 

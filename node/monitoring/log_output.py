@@ -6,6 +6,7 @@ import threading
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import lru_cache
 from io import BytesIO, RawIOBase
 from typing import Final
 
@@ -158,21 +159,28 @@ class _TextFormatter(logging.Formatter):
         super().__init__()
         self._is_coloured = is_coloured
         self._has_time = has_time
+        self._start = lru_cache(maxsize=1)(
+            self._start_of_line
+        )  # The lines of a batch have one time.
 
     def format(self, record: logging.LogRecord) -> str:
         # Another peer chose parts of some messages. They must not control the terminal.
         text = escape_controls(record.getMessage())
         if (fact := getattr(record, _FACT, None)) is not None:
             return f"{self._coloured(fact.ljust(9), _FACT_COLOUR)}  {text}"
-        level = record.levelname.lower()
-        shown = self._coloured(level.ljust(7), _COLOURS.get(level, ""))
-        line = f"{shown}  {_component(record):9}  {text}"
-        if self._has_time:
-            line = f"{self._coloured(_time(record), _TIME_COLOUR)}  {line}"
+        time_s = getattr(record, EVENT_TIME, record.created)
+        line = self._start(time_s, record.levelname, record.name) + text
         if record.exc_info:
             traceback = self.formatException(record.exc_info).splitlines()
             line = "\n".join([line, *map(escape_controls, traceback)])
         return line
+
+    def _start_of_line(self, time_s: float, level_name: str, logger_name: str) -> str:
+        level = level_name.lower()
+        start = f"{self._coloured(level.ljust(7), _COLOURS.get(level, ''))}  {_component(logger_name):9}  "
+        return (
+            f"{self._coloured(_time(time_s), _TIME_COLOUR)}  {start}" if self._has_time else start
+        )
 
     def _coloured(self, text: str, colour: str) -> str:
         return f"{colour}{text}{_PLAIN}" if self._is_coloured and colour else text
@@ -182,9 +190,9 @@ class _JSONFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         text, fact = record.getMessage(), getattr(record, _FACT, "")
         fields = {
-            "time": _time(record),
+            "time": _time(getattr(record, EVENT_TIME, record.created)),
             "level": record.levelname.lower(),
-            "component": _component(record),
+            "component": _component(record.name),
             "text": f"{fact}: {text}" if fact else text,
         }
         if record.exc_info:
@@ -192,14 +200,14 @@ class _JSONFormatter(logging.Formatter):
         return json_text(fields)
 
 
-def _time(record: logging.LogRecord) -> str:
-    """Return the time of ``record`` in UTC, so that the logs of several machines can be merged."""
-    time = datetime.fromtimestamp(getattr(record, EVENT_TIME, record.created), UTC)
+def _time(time_s: float) -> str:
+    """Return a time in UTC, so that the logs of several machines can be merged."""
+    time = datetime.fromtimestamp(time_s, UTC)
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def _component(record: logging.LogRecord) -> str:
-    package, _, module = record.name.partition(".")
+def _component(logger_name: str) -> str:
+    package, _, module = logger_name.partition(".")
     if package == "raft_over_libp2p":
         return "raft"
     return module.partition(".")[0] if package == "node" else package
