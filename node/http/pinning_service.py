@@ -38,7 +38,7 @@ from node.http.errors import APIError, Failure, bad_request
 from node.http.json_objects import JSONObject, json_response, parse_object
 from node.http.pin_options import cid_of, pin_of_json, pin_options
 from node.http.pinning_list import NANOSECONDS_PER_MS, Listed, ListFilter, PinLister, request_id
-from node.http.request_log import note_subject
+from node.http.request_notes import note_subject
 from node.http.roles import PINNING_SERVICE_ROLES
 from node.tracker.interface import TrackerStatus
 from pinstate.cid import cid_text

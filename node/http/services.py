@@ -14,9 +14,9 @@ from node.http import metrics_port
 from node.http.backend import Backend
 from node.http.pinning_service import build_pinning_service
 from node.http.proxy.app import build_proxy
-from node.http.request_log import open_log_file
 from node.http.rest.app import build_app
 from node.http.server.binding import Hosts, look_up_hosts
+from node.http.server.request_log import open_log_file
 from node.http.server.server import APIServer
 
 

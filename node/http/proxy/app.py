@@ -27,7 +27,7 @@ from node.http.proxy.replies import error_response
 from node.http.proxy.repo import RepoCommands
 from node.http.proxy.uploads import UploadCommands
 from node.http.proxy.upstream import Headers, Upstream
-from node.http.request_log import note_subject
+from node.http.request_notes import note_subject
 from node.http.roles import require_role
 from node.ipfs.dialer import route_to
 

@@ -22,7 +22,7 @@ from node.http.errors import APIError
 from node.http.json_objects import JSONObject, Lines
 from node.http.proxy.command import Command
 from node.http.proxy.replies import streamed
-from node.http.request_log import note_subject
+from node.http.request_notes import note_subject
 from node.http.upload.request import UploadRequest, upload_request
 from node.http.upload.uploader import Uploader, with_failure
 from node.ipfs.commands import checked

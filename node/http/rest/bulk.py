@@ -37,7 +37,7 @@ from node.http.json_objects import JSONObject, StreamResponse, other_names_json,
 from node.http.option_changes import query_at
 from node.http.paths import had_last_slash
 from node.http.pin_options import cid_of
-from node.http.request_log import note_failed_lines, note_subject
+from node.http.request_notes import note_failed_lines, note_subject
 from node.http.rest.pin_import import PinImport
 from node.http.roles import require_role
 from node.rpc.asking import call_each

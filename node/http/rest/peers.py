@@ -20,7 +20,7 @@ from node.http.backend import Backend
 from node.http.body import read_body
 from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
-from node.http.request_log import note_subject
+from node.http.request_notes import note_subject
 from node.rpc.peer_description import PeerDescription
 
 _EXPECTED_BODY: Final = (

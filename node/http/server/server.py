@@ -26,9 +26,9 @@ from node.config.settings import APIConfig
 from node.errors import ConfigError, ExitCode, NodeError
 from node.http.errors import RETRY_SOON, APIError, Failure
 from node.http.read_places import ReadPlaces
-from node.http.request_log import Client, RequestLog
 from node.http.server.binding import Address, Binding, Hosts, is_local
 from node.http.server.connection import ClientStream, Connection, Scheme
+from node.http.server.request_log import Client, RequestLog
 
 _log = logging.getLogger(__name__)
 

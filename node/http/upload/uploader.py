@@ -23,7 +23,7 @@ from node.http.body import BodyStream
 from node.http.errors import EXPECTED_ERRORS, APIError, Failure
 from node.http.json_objects import JSONObject, with_error_line
 from node.http.option_changes import OptionChanges
-from node.http.request_log import note_subject
+from node.http.request_notes import note_subject
 from node.http.upload.held_lines import HeldLines
 from node.http.upload.request import UploadRequest
 from node.ipfs.car_import import import_car

@@ -16,8 +16,8 @@ from node.http import read_places
 from node.http.application import build_application
 from node.http.errors import APIError
 from node.http.read_places import CHECK_S, MAX_READS, PAUSE_S, SMALL_BYTES, STALLED_S, ReadPlaces
-from node.http.request_log import Client
 from node.http.rest.content import ContentHandlers
+from node.http.server.request_log import Client
 from node.http.server.server import APIServer
 from node.unixfs.blocks import Blocks
 from node.unixfs.memory import AHEAD_BYTES, OWN_BYTES, WALKS_BYTES, Budget, Share

@@ -22,8 +22,8 @@ from node.daemon.preflight import check_files
 from node.errors import ConfigError
 from node.http.json_objects import StreamResponse
 from node.http.pinning_service import build_pinning_service
-from node.http.request_log import open_log_file
 from node.http.rest.app import build_app
+from node.http.server.request_log import open_log_file
 from node.http.server.server import APIServer
 from node.http.services import REST_API, bind_servers
 from node.maintenance.folder_setup import NewPeer, create_folder

@@ -16,7 +16,6 @@ import re
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
@@ -26,6 +25,7 @@ from starlette.types import Scope
 from node.config.settings import APIConfig
 from node.errors import ConfigError
 from node.escaping import json_text
+from node.http.request_notes import NOTES
 from node.http.roles import login_of
 from node.http.server.response import ResponseWriter
 from node.monitoring.log_output import LineWriter
@@ -39,10 +39,6 @@ _SHOWN_PARAMETER: Final = re.compile(
 _PROXY_CHANGE: Final = re.compile(r"/api/v0/(?:add|pin/(?:add|rm|update))(?:/|$)")
 """Kubo's clients also read with POST. For its other changes, the proxy calls ``note_subject``."""
 _NOT_PRINTABLE: Final = re.compile(rb"[^!#-~]")
-_MAX_SUBJECTS: Final = 8
-_MAX_SUBJECT_CHARS: Final = 200
-_NOTES: Final = "notes"
-"""The key of a request's ``_Notes`` in its ASGI scope."""
 
 
 class Client(NamedTuple):
@@ -52,28 +48,6 @@ class Client(NamedTuple):
     """An IP address and a port, the path of a Unix socket, or a peer ID."""
     account: int | None = None
     """The user ID of a client on this machine, if it is known."""
-
-
-@dataclass(slots=True)
-class _Notes:
-    """What a handler knows about its request."""
-
-    subjects: list[str] = field(default_factory=list)
-    subject_count: int = 0
-    failed_lines: int = 0
-
-
-def note_subject(scope: Scope, *texts: str) -> None:
-    """Log this request as a change of ``texts``, which are CIDs or members that its path does not name."""
-    notes: _Notes = scope.setdefault(_NOTES, _Notes())
-    notes.subject_count += len(texts)
-    shown = texts[: _MAX_SUBJECTS - len(notes.subjects)]
-    notes.subjects += (json_text(text[:_MAX_SUBJECT_CHARS]) for text in shown)
-
-
-def note_failed_lines(scope: Scope, count: int) -> None:
-    """Count lines of a list that are not known to be done. The response has status 200 all the same."""
-    scope.setdefault(_NOTES, _Notes()).failed_lines += count
 
 
 class RequestLog:
@@ -113,13 +87,13 @@ class RequestLog:
         if scope["method"] in _READS:
             return False
         if self._is_of_proxy:
-            return _NOTES in scope or bool(_PROXY_CHANGE.match(scope["path"]))
+            return NOTES in scope or bool(_PROXY_CHANGE.match(scope["path"]))
         return bool(scope["path"] != "/token")
 
 
 def _as_change(client: Client, scope: Scope, response: ResponseWriter) -> str:
     what, result = f"{scope['method']} {_target(scope)}", str(response.status or "no answer")
-    if notes := scope.get(_NOTES):
+    if notes := scope.get(NOTES):
         more = notes.subject_count - len(notes.subjects)
         what = " ".join([what, *notes.subjects]) + (f" and {more} more" if more else "")
         result += f", lines that failed: {notes.failed_lines}" if notes.failed_lines else ""
