@@ -1,4 +1,4 @@
-"""Lets a handler add to the line that the log gets about its request."""
+"""Lets an HTTP handler add details to the log line about its request."""
 
 from dataclasses import dataclass, field
 from typing import Final
@@ -15,7 +15,7 @@ NOTES: Final = "notes"
 
 @dataclass(slots=True)
 class Notes:
-    """What a handler knows about its request."""
+    """The CIDs or peers that a request changes, and the number of its list's lines that failed."""
 
     subjects: list[str] = field(default_factory=list)
     subject_count: int = 0
@@ -23,7 +23,10 @@ class Notes:
 
 
 def note_subject(scope: Scope, *texts: str) -> None:
-    """Log this request as a change of ``texts``, which are CIDs or members that its path does not name."""
+    """Add ``texts`` to the log line of the request ``scope``.
+
+    A handler passes the CIDs or peers that it changes, if the URL's path does not show them.
+    """
     notes: Notes = scope.setdefault(NOTES, Notes())
     notes.subject_count += len(texts)
     shown = texts[: _MAX_SUBJECTS - len(notes.subjects)]
@@ -31,5 +34,8 @@ def note_subject(scope: Scope, *texts: str) -> None:
 
 
 def note_failed_lines(scope: Scope, count: int) -> None:
-    """Count lines of a list that are not known to be done. The response has status 200 all the same."""
+    """Add ``count`` failures to the log line of a request whose body has one pin on each line.
+
+    Such a request gets status 200 even if some of its pins fail, so the status alone would hide them.
+    """
     scope.setdefault(NOTES, Notes()).failed_lines += count

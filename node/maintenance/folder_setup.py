@@ -338,6 +338,7 @@ def _with_kubo(folder: Folder, peer: NewPeer, earlier: ServiceJSON | None) -> Ne
     # The setting records the operator's choice. Without it, the peer joins only a private cluster.
     if (peer.environ.get(_KUBO_VARIABLE) if named is None else named) == MANAGED:
         defaults[_NETWORK_VARIABLE] = defaults.get(_NETWORK_VARIABLE) or "private"
+    # A variable would override the network that the operator has named, while ``_write`` checks the file.
     if peer.ipfs_network or IPFS_NETWORK in peer.settings:
         defaults.pop(_NETWORK_VARIABLE, None)
     # As variables, these values give way to all that the operator has set.

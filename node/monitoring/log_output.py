@@ -25,6 +25,7 @@ _TIME_COLOUR: Final = "\x1b[2m"
 _PLAIN: Final = "\x1b[0m"
 _FULL_PIPE_S: Final = 0.1
 _BATCH_LINES: Final = 1000
+"""Limits the lines of one write, which wait in memory in addition to those in the queue."""
 _BATCH_S: Final = 0.02
 """The pause after a write. A thread that woke for each line would slow the requests that log one."""
 
@@ -159,9 +160,8 @@ class _TextFormatter(logging.Formatter):
         super().__init__()
         self._is_coloured = is_coloured
         self._has_time = has_time
-        self._start = lru_cache(maxsize=1)(
-            self._start_of_line
-        )  # The lines of a batch have one time.
+        # The lines of a batch of requests have the same time, level and logger, so one entry is enough.
+        self._start = lru_cache(maxsize=1)(self._start_of_line)
 
     def format(self, record: logging.LogRecord) -> str:
         # Another peer chose parts of some messages. They must not control the terminal.

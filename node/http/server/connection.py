@@ -44,7 +44,7 @@ class Connection:
     ) -> None:
         """``app`` answers the requests of ``client``, who connected to the socket at ``address``.
 
-        ``on_end`` learns of each request when it has ended, also if it was cancelled.
+        The connection calls ``on_end`` after each request, even after one that failed or was cancelled.
         """
         self._on_end = on_end
         self._address = address

@@ -37,43 +37,47 @@ _SHOWN_PARAMETER: Final = re.compile(
     rb"(?:^|&)((?:(?:pin-|only-)?name|replication(?:-min|-max)?|expire-(?:in|at)|force|dry-run|to)=[^&]*)"
 )
 _PROXY_CHANGE: Final = re.compile(r"/api/v0/(?:add|pin/(?:add|rm|update))(?:/|$)")
-"""Kubo's clients also read with POST. For its other changes, the proxy calls ``note_subject``."""
+"""The proxy's commands that always change pins. The method cannot tell, because Kubo's API also reads with
+POST. A command that may change pins, such as ``block/put``, is logged if its handler calls ``note_subject``.
+"""
 _NOT_PRINTABLE: Final = re.compile(rb"[^!#-~]")
 
 
 class Client(NamedTuple):
-    """The other end of a connection."""
+    """The address and the account of the HTTP client that has opened a connection."""
 
     address: str
     """An IP address and a port, the path of a Unix socket, or a peer ID."""
     account: int | None = None
-    """The user ID of a client on this machine, if it is known."""
+    """The Unix user ID of the client's process. None for a remote client, or if the kernel does not tell."""
 
 
 class RequestLog:
-    """The log of one server.
+    """Writes the log lines about the requests to one HTTP server.
 
-    The pins of one commit end together, and are logged together, which is several times faster.
+    Raft commits many pins at once, so their requests end together. We log them as a batch, because
+    formatting a line between two responses lowers the pin rate.
     """
 
     def __init__(self, *, is_of_proxy: bool) -> None:
         self.file: LineWriter | None = None
-        """Gets a line for each request."""
+        """The writer of ``http_log_file``, if that is set. It also gets the requests that only read."""
         self._is_of_proxy = is_of_proxy
         self._ended: list[tuple[Client, Scope, ResponseWriter]] = []
 
     def add(self, client: Client, scope: Scope, response: ResponseWriter) -> None:
-        """Log a request that has ended, in the next turn of the event loop."""
+        """Queue a finished request, and make trio call :meth:`flush` when the running tasks have yielded."""
         if self.file or scope["method"] not in _READS:
             if not self._ended:
                 trio.lowlevel.current_trio_token().run_sync_soon(self.flush)
             self._ended.append((client, scope, response))
 
     def flush(self) -> None:
-        """Log the requests that have ended."""
+        """Write the log lines of all requests that :meth:`add` has queued, and empty the queue."""
         ended, self._ended = self._ended, []
         is_enabled = logger.isEnabledFor(logging.INFO)
-        # A new record for each line would read the clock, the process and the thread again.
+        # We copy one ``LogRecord`` for all lines, because its constructor is slow: it looks up the time,
+        # the process and the thread.
         shared = vars(logger.makeRecord(logger.name, logging.INFO, "", 0, "", (), None))
         for client, scope, response in ended:
             if is_enabled and self._is_change(scope):
@@ -136,7 +140,8 @@ def open_log_file(config: APIConfig) -> Iterator[LineWriter | None]:
         yield None
         return
     try:
-        # The file has the names and the CIDs of pins. Without O_NONBLOCK, a pipe could block the start.
+        # Only the owner may read the log, because it shows the names and the CIDs of pins.
+        # If the path is a named pipe without a reader, O_NONBLOCK makes the start fail instead of hang.
         flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_NONBLOCK
         descriptor = os.open(config.log_file, flags, 0o600)
     except (OSError, ValueError) as error:  # A path with a zero byte causes ValueError.
