@@ -187,7 +187,7 @@ class _Exchange:
 
     async def answer_error(self, error: APIError) -> None:
         """Send an error response, unless a response has started."""
-        if not self.response.is_started:
+        if not self.response.status:
             await Failure.of(error).response()(self._request.scope, self.receive, self.send)
 
     async def skip_body(self) -> None:

@@ -27,8 +27,10 @@ class ResponseWriter:
         self._request = request
         self._head = b""
         self._is_chunked = self._has_trailers = False
-        self.is_started = self.is_complete = False
-        self.status = self.body_bytes = 0
+        self.is_complete = False
+        self.status = 0
+        """The HTTP status. It is 0 until the application has begun its response."""
+        self.body_bytes = 0
         self.has_error_trailer = False
         self.ends_with_connection = False
         """Whether only the end of the connection tells the client that the body is complete (HTTP/1.0)."""
@@ -36,7 +38,7 @@ class ResponseWriter:
     def encode(self, message: Message) -> bytes:
         """Return the bytes to send for ``message``. The head is sent with the first part of the body."""
         if message["type"] == "http.response.start":
-            self.is_started, self.status = True, message["status"]
+            self.status = message["status"]
             self._has_trailers = message.get("trailers", False)
             self._head = self._encode_head(message["status"], message.get("headers", []))
             return b""
