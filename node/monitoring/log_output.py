@@ -4,7 +4,7 @@ import logging
 import queue
 import threading
 import time
-from contextlib import suppress
+from collections.abc import Callable
 from datetime import UTC, datetime
 from functools import lru_cache
 from io import BytesIO, RawIOBase
@@ -40,9 +40,16 @@ class LineWriter(logging.Handler):
     leader that waits for it sends no heartbeats.
     """
 
-    def __init__(self, stream: RawIOBase | BytesIO) -> None:
+    def __init__(
+        self, stream: RawIOBase | BytesIO, on_loss: Callable[[str], None] | None = None
+    ) -> None:
+        """The thread calls ``on_loss`` with the cause when lines are lost.
+
+        Without ``on_loss``, only a full queue is reported, by a line in ``stream`` itself.
+        """
         super().__init__()
         self._stream = stream
+        self._on_loss = on_loss
         self._lines: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self._lost = 0
         self._thread = threading.Thread(target=self._write, name="log", daemon=True)
@@ -71,21 +78,30 @@ class LineWriter(logging.Handler):
             queued += (self._lines.get() for _ in range(min(self._lines.qsize(), _BATCH_LINES)))
             lines = [line for line in queued if line is not None]
             lost, self._lost = self._lost, 0
-            if lost:
+            if lost and self._on_loss:
+                self._on_loss("the file takes them too slowly")
+            elif lost:
                 text = f"{lost} later lines were lost, because nothing read the log"
                 notice = logging.LogRecord(__name__, logging.WARNING, "", 0, text, None, None)
                 lines.append(self.format(notice))
-            data = "".join(f"{line}\n" for line in lines).encode(errors="backslashreplace")
-            with suppress(OSError):  # The terminal was closed, or the disk is full.
-                while data:
-                    written = self._stream.write(data)
-                    if written is None:  # The stream does not block, and its reader is slow.
-                        time.sleep(_FULL_PIPE_S)
-                    data = data[written or 0 :]
+            self._write_all(
+                "".join(f"{line}\n" for line in lines).encode(errors="backslashreplace")
+            )
             if None in queued:
                 return
             if len(queued) < _BATCH_LINES:
                 time.sleep(_BATCH_S)
+
+    def _write_all(self, data: bytes) -> None:
+        try:
+            while data:
+                written = self._stream.write(data)
+                if written is None:  # The stream does not block, and its reader is slow.
+                    time.sleep(_FULL_PIPE_S)
+                data = data[written or 0 :]
+        except OSError as error:  # The terminal was closed, or the disk is full.
+            if self._on_loss:
+                self._on_loss(str(error))
 
 
 class LogOutput:
@@ -201,7 +217,7 @@ class _JSONFormatter(logging.Formatter):
 
 
 def _time(time_s: float) -> str:
-    """Return a time in UTC, so that the logs of several machines can be merged."""
+    """Format a Unix time as ISO 8601 in UTC, so that the logs of several machines can be merged."""
     time = datetime.fromtimestamp(time_s, UTC)
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

@@ -11,6 +11,7 @@ Invariants:
 """
 
 import logging
+import math
 import os
 import re
 import time
@@ -40,6 +41,8 @@ _PROXY_CHANGE: Final = re.compile(r"/api/v0/(?:add|pin/(?:add|rm|update))(?:/|$)
 """The proxy's commands that always change pins. The method cannot tell, because Kubo's API also reads with
 POST. A command that may change pins, such as ``block/put``, is logged if its handler calls ``note_subject``.
 """
+_WARN_EVERY_S: Final = 60.0
+"""On a full disk each request loses its line, so we limit the warnings about that."""
 _NOT_PRINTABLE: Final = re.compile(rb"[^!#-~]")
 
 
@@ -113,7 +116,7 @@ def _as_change(client: Client, scope: Scope, response: ResponseWriter) -> str:
 
 
 def _in_common_format(client: Client, scope: Scope, response: ResponseWriter) -> str:
-    """Return a line in the Common Log Format, which Go writes too."""
+    """Return a line in the Common Log Format, as IPFS Cluster writes to this file."""
     host, login = quote(re.sub(r"^\[|\]?:\d+$", "", client.address), safe=":/"), login_of(scope)
     return (
         f"{host} - {quote(login.name) if login else '-'} [{time.strftime('%d/%b/%Y:%H:%M:%S %z')}] "
@@ -147,5 +150,16 @@ def open_log_file(config: APIConfig) -> Iterator[LineWriter | None]:
     except (OSError, ValueError) as error:  # A path with a zero byte causes ValueError.
         key = "log_file" if config.section == "api.ipfsproxy" else "http_log_file"
         raise ConfigError(config.section, key, f"cannot open the file: {error}") from error
-    with os.fdopen(descriptor, "wb", buffering=0) as stream, closing(LineWriter(stream)) as writer:
+    warned_at = -math.inf
+
+    def warn(cause: str) -> None:
+        nonlocal warned_at
+        if time.monotonic() - warned_at >= _WARN_EVERY_S:
+            warned_at = time.monotonic()
+            logger.warning("lines for %s are lost: %s", config.log_file, cause)
+
+    with (
+        os.fdopen(descriptor, "wb", buffering=0) as stream,
+        closing(LineWriter(stream, warn)) as writer,
+    ):
         yield writer

@@ -1,5 +1,6 @@
 """The log says who has changed what."""
 
+import errno
 import json
 import logging
 import os
@@ -35,6 +36,7 @@ from tests.support.node.embedded_peers import ANY_PORT, cid
 from tests.support.node.fakes import api_config, fake_backend
 from tests.support.node.proxy_rig import Rig
 from tests.support.node.upload_fakes import Cluster
+from tests.support.waiting import until
 
 CID = cid("payroll")
 USERS = {"ann": User("opensesame", Role.WRITE), "bob": User("letmein", Role.READ)}
@@ -215,3 +217,49 @@ def test_log_file_that_cannot_be_opened_is_named(tmp_path):
         open_log_file(config),
     ):
         pass
+
+
+def test_named_pipe_without_a_reader_does_not_hang_the_start(tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+    config = replace(api_config(tmp_path), log_file=tmp_path / "pipe")
+    with pytest.raises(ConfigError, match="cannot open the file"), open_log_file(config):
+        pass
+
+
+def test_failed_writes_to_the_log_file_give_one_warning(tmp_path, lines):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    with open_log_file(replace(api_config(tmp_path), log_file=pipe)) as file:
+        os.close(reader)
+        file.write("first")
+        until(lines)
+        file.write("second")
+    assert [f"lines for {pipe} are lost: [Errno {errno.EPIPE}] Broken pipe"] == lines()
+
+
+def test_log_file_that_is_too_slow_gets_no_line_of_another_format(tmp_path, lines, monkeypatch):
+    monkeypatch.setattr("node.limits.MAX_QUEUED_LOG_LINES", 0)
+    with open_log_file(replace(api_config(tmp_path), log_file=tmp_path / "log")) as file:
+        file.write("lost")
+    assert "" == (tmp_path / "log").read_text()
+    assert [f"lines for {tmp_path / 'log'} are lost: the file takes them too slowly"] == lines()
+
+
+async def test_log_file_of_the_proxy_has_no_argument_of_a_command(tmp_path):
+    service = ServiceJSON.default(tmp_path / "service.json")
+    service.update(
+        {
+            "api.ipfsproxy.log_file": "proxy.log",
+            "api.ipfsproxy.listen_multiaddress": [ANY_PORT],
+            "api.restapi.http_listen_multiaddress": [],
+            "api.pinsvcapi.http_listen_multiaddress": [],
+        }
+    )
+    service.write()
+    with bind_servers(load_config(Folder(tmp_path), {})) as servers:
+        [proxy] = (server for server in servers.values() if server.urls)
+        async with trio.open_nursery() as nursery, httpx.AsyncClient() as http:
+            await nursery.start(proxy.run, Response("{}"), stop := trio.Event())
+            await http.post(f"{proxy.urls[0]}/api/v0/config?arg=Key&arg=hunter2")
+            stop.set()
+    assert (tmp_path / "proxy.log").read_text().endswith('"POST /api/v0/config HTTP/1.1" 200 2\n')
