@@ -8,7 +8,7 @@ import select
 import shutil
 import socket
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -16,9 +16,10 @@ from node.kubo.repository import edit_config
 from tests.support.processes.daemons import free_ports, made_peers
 from tests.support.processes.go_build import build_ipfs
 from tests.support.processes.kubo import Kubo
+from tests.support.processes.namespaces import missing_for_namespaces, open_namespace
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.go, pytest.mark.timeout(240, func_only=True)]
+pytestmark = [pytest.mark.go, pytest.mark.root, pytest.mark.timeout(240, func_only=True)]
 
 _PEERING_S = 14
 """Kubo dials its ``Peering.Peers`` within 12.5 s of its start."""
@@ -27,7 +28,12 @@ _PEERING_S = 14
 @pytest.fixture
 def stack(monkeypatch):
     monkeypatch.setenv("PATH", f"{build_ipfs().parent}:{os.environ['PATH']}")
+    if missing := missing_for_namespaces():
+        pytest.skip(missing)
     with ExitStack() as opened:
+        # On a shared loopback, the Kubo of another test may dial an old port that a listener has now.
+        namespace = opened.enter_context(closing(open_namespace("10.0.0.1")))
+        opened.enter_context(namespace.entered())
         yield opened
 
 
