@@ -91,9 +91,15 @@ def test_python_peers_with_two_secrets_reach_a_go_peer_with_either(
     old, new = (ClusterSecret.generate().reveal_hex() for _ in range(2))
     with made_peers(tmp_path, 3, secrets=(old,) * 3) as [one, two, go]:
         run_by_go(go, cluster_daemon)
+        # A Go founder never becomes ready if a leader reaches it while it writes its first state.
+        go.start()
+        go.wait_for("initializing raft cluster")
         for python in (one, two):
             python.set_secrets(new, previous=old)
             python.start()
+        go.wait_for(STARTED)
+        go.stop()
+        go.log.unlink()
         one.wait_until(lambda status: status["leader"])
         for secret in (old, new):
             go.set_secrets(secret)
