@@ -189,6 +189,8 @@ _TYPE_OF_FIELD: Final[dict[str, type | UnionType]] = {
 }
 _LIBP2P_KEY_PREFIX: Final = b"\x01\x72"
 _YEAR_1970: Final = datetime.fromtimestamp(0, UTC)
+_MIN_EXPIRY_NS: Final = 10**17
+"""March 1973. In microseconds, this number means the year 5138."""
 
 
 def check_field_types(pin: Pin) -> None:
@@ -203,6 +205,15 @@ def check_field_types(pin: Pin) -> None:
     for key, value in pin.metadata.items() if pin.metadata else ():
         if not (isinstance(key, str) and isinstance(value, str)):
             raise TypeError("the keys and values of Pin.metadata must be of type str")
+
+
+def check_expiry_unit(expire_at: int | None) -> None:
+    """Raise ValueError if ``expire_at`` is plainly in seconds, milliseconds or microseconds."""
+    if expire_at and 0 < expire_at < _MIN_EXPIRY_NS:
+        raise ValueError(
+            f"expire_at counts nanoseconds since 1970, so {expire_at} is long past, and the pin would "
+            "be removed at once. Give Pin.of a timedelta or a datetime"
+        )
 
 
 def _time_ns(expiry: timedelta | datetime | int | None) -> int | None:

@@ -1,4 +1,4 @@
-"""Warns about pins whose content the cluster will not store, or will remove at once.
+"""Refuses or warns about pins whose content the cluster will not store, or will remove at once.
 
 A daemon of IPFS Cluster 1.1.6 stores a pin if both replication factors are -1, or if it is among the
 allocations (``Pin.IsRemotePin`` in ``api/types.go``). Nobody chooses allocations for a committed pin.
@@ -16,12 +16,21 @@ import trio
 from keys.errors import InvalidPeerID
 from keys.peer_id import PeerID
 from pinstate.listable import listable
-from pinstate.pin import Pin, PinType
+from pinstate.pin import Pin, PinType, check_expiry_unit
 
 logger = logging.getLogger(__name__)
 
 WARN_EVERY_S: Final = 60.0
 _TYPES_WITH_CONTENT: Final = frozenset({PinType.DATA, PinType.CLUSTER_DAG, PinType.SHARD})
+
+
+def refuse_mistake(pin: Pin, stored: Pin | None = None) -> None:
+    """Raise ValueError if a local program writes ``pin`` with an expiry that no caller can mean.
+
+    A change may keep the expiry of the ``stored`` pin, which a Go peer or an earlier release has accepted.
+    """
+    if stored is None or stored.expire_at != pin.expire_at:
+        check_expiry_unit(pin.expire_at)
 
 
 def problem_of(pin: Pin, members: Collection[str]) -> str:
@@ -72,13 +81,12 @@ class UnstoredPins:
             )
 
     def check_expiry(self, pin: Pin) -> None:
-        """Warn if ``pin``, which was committed, has expired. Its time may have been given in seconds."""
+        """Warn if ``pin``, which was committed, has expired."""
         has_expired = pin.expire_at and pin.expire_at < time.time_ns()
         if has_expired and trio.current_time() >= self._next_expiry_warning_at:
             self._next_expiry_warning_at = trio.current_time() + WARN_EVERY_S
             logger.warning(
                 "%s was committed with an expiry in the past (%s), so the cluster may remove it at once. "
-                "An integer in expire_at counts nanoseconds since 1970; Pin.of also takes a timedelta. "
                 "Further such pins are not reported for %g s",
                 pin.cid_text,
                 listable(pin).to_json()["expire_at"],
