@@ -17,6 +17,18 @@ Invariants
 There is one exception. A sole voter that has just added this server has every committed entry. So it gets
 the vote of a server that knows of no loss, and gets it again until it admits that server. Otherwise adding
 a second voter could stop a cluster for ever.
+
+Old copies
+----------
+A folder that was put back from a copy has forgotten entries and votes, like an empty one. The evidence is
+the index that the program has applied, and has stored elsewhere (``MemberFile.applied_from_log``).
+
+- The core applies only durable entries and snapshots. So no crash or torn write leaves a log that ends
+  before that index.
+- The index counts only for the log from which it was applied. An empty folder, a restore, a recovery and
+  a migration each give a new ``log_id``. A leader shortens the applied log only after a new ``fork_id`` is
+  durable.
+- A server whose log ends before that index does not start. So it cannot overwrite the evidence.
 """
 
 from dataclasses import replace
@@ -59,6 +71,7 @@ def record_at_start(store: ClusterStore, core: CoreStatus, hard_state: HardState
 
     """
     store.check_no_fork()
+    store.check_no_old_copy(core.last_index)
     record = store.record
     if record.claimed_by:
         raise second_cluster(store, record.claimed_by)

@@ -96,6 +96,11 @@ class MemberFile:
     this entry contradicts the server."""
     fork_advice: str = ""
     """The commands that save the state after a fork, and return the server; by default library calls."""
+    applied_from_log: Callable[[str], int] = lambda _name: 0
+    """Returns the last entry that the program applied from the log with this name, or 0. The name is
+    ``log_id`` followed by ``fork_id``. A shorter log is an old copy, on which the server does not start."""
+    old_copy_advice: str = ""
+    """The commands that return the server after that refusal; by default library calls."""
 
     @property
     def fork_path(self) -> str:
@@ -162,6 +167,26 @@ class ClusterStore:
             f"the cluster's log has forked: {self.record.fork}. Probably a majority of the voters was "
             f"restored from older copies of their disks. {self.path} may have writes that the leader "
             f"lacks, so this server keeps its data, and does not run until you reset it. {advice}"
+        )
+
+    @property
+    def log_name(self) -> str:
+        """Within the log of one name, no applied entry is ever removed from the end."""
+        return self.log_identity.log_id + self.fork_id
+
+    def check_no_old_copy(self, last_index: int) -> None:
+        """Raise ``StateLost`` if the program has applied more of this log than ``last_index``."""
+        applied = self.member_file.applied_from_log(self.log_name)
+        if applied <= last_index:
+            return
+        advice = self.member_file.old_copy_advice or (
+            f"Otherwise move it away. {self.advice} If this server is the only member, keep the folder, "
+            "and call recover_cluster on it."
+        )
+        raise StateLost(
+            f"{self.path} is an old copy: its log ends at entry {last_index}, but this server has applied "
+            f"entry {applied}. The server does not start, because its vote could undo acknowledged writes. "
+            f"If the path or a mount is wrong, correct it. {advice}"
         )
 
     @property

@@ -85,6 +85,29 @@ async def test_founders_with_different_lists_found_nothing_and_say_so(world: Wor
 
 
 @in_a_world
+async def test_old_copy_of_a_folder_elects_no_leader_that_lacks_a_write(world: World) -> None:
+    a, b, c = await founded(world)
+    writes = Writes(world)
+    c.crash()
+    b.crash()
+    copy = b.files.crash(world.rng)
+    await restart(b)
+    await trio.sleep(15)
+    assert await writes.write(b)
+    a.crash()
+    b.crash()
+
+    b.files, b.has_old_copy = copy, True
+    await restart(b, c)
+    await trio.sleep(15)
+    assert (None, False) == (b.process, await writes.write(c))
+
+    await restart(a)
+    await trio.sleep(15)
+    assert await writes.write(c)
+
+
+@in_a_world
 async def test_last_member_keeps_two_blank_founders_from_founding(world: World) -> None:
     a, b, c = await founded(world)
     for lost in (a, b):

@@ -30,6 +30,7 @@ from node.swarm.addresses import Peerstore, SwarmAddresses
 from pinstate import PinState
 from pinstate.log_op import OpCodec
 from raft_over_libp2p import Configuration, DataFolder, RaftConfig, ServerID, recover_cluster
+from raft_over_libp2p.errors import StateLost
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.oplog import OpFSM
 from raft_over_libp2p.raft.single_error import single_error
@@ -98,10 +99,14 @@ class Machine:
     crashes_after: int | None = None
     """The number of changes of its files after which the power fails. Those of a start do not count."""
     was_wiped: bool = False
+    has_old_copy: bool = False
+    """Whether its data folder was put back from a copy, so that it may refuse to start."""
     process: Process | None = None
 
     def __post_init__(self) -> None:
         self._name = f"n{len(self.world.machines) + 1}"
+        self.applied: dict[str, int] = {}
+        """The applied index of each log at the last crash. A real record of pins is never ahead of it."""
         self._renew(keeps_key=False)
 
     def __repr__(self) -> str:
@@ -177,6 +182,9 @@ class Process:
 
     def kill(self) -> None:
         self.machine.has_log |= bool(self.consensus and self.consensus.peers())
+        if self.consensus:
+            history = self.consensus.history()
+            self.machine.applied[history.log_id + history.fork_id] = self._raft.applied_index
         self._host.unplug()
         self._host.stop_serving()
         self._serving.cancel()
@@ -184,7 +192,12 @@ class Process:
     async def run(self) -> None:
         addresses = SwarmAddresses(self, Peerstore({}), Path("peerstore"))
         addresses.own = (self.machine.announced or self.machine.address,)
-        member_file = MemberFile("/peer/raft.member", is_joining=True, waits_for_founders=True)
+        member_file = MemberFile(
+            "/peer/raft.member",
+            is_joining=True,
+            waits_for_founders=True,
+            applied_from_log=lambda name: self.machine.applied.get(name, 0),
+        )
         try:
             async with Consensus.open_on(
                 self._host, None, self.peer_id, _RAFT, config=_CONFIG, addresses=addresses,
@@ -197,7 +210,8 @@ class Process:
             if self.machine.process is self:
                 has_given_up = isinstance(error, NodeError) and "no member added" in str(error)
                 text = "".join(traceback.format_exception(error))
-                self.world.journal.check(has_given_up, "no peer fails", text)
+                is_refused = self.machine.has_old_copy and isinstance(error, StateLost)
+                self.world.journal.check(has_given_up or is_refused, "no peer fails", text)
                 self.consensus = None
                 self.machine.crash()
 
@@ -221,7 +235,7 @@ class Process:
         self._host.serve(PROTOCOL_ID, RpcServer(methods, policy_of(consensus)).handle)
         async with trio.open_nursery() as nursery:
             self._host.start_serving(nursery)
-            self.consensus, self.founders = consensus, founders
+            self.consensus, self.founders, self._raft = consensus, founders, consensus.raft
             nursery.start_soon(founders.run)
             nursery.start_soon(membership.run)
 
