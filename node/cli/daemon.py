@@ -41,7 +41,7 @@ _GO_ONLY = "No effect, as in ipfs-cluster-service under Raft."
     multiple=True,
     metavar="ADDR,ADDR",
     help="Multiaddrs of members. A new peer joins their cluster. A member keeps its log, and only "
-    "connects to them.",
+    "connects to them. A founder that has always been alone refuses the flag.",
 )
 @click.option(
     "--leave", "-x", is_flag=True, help="Leave the cluster at the stop; the next start joins again."

@@ -201,11 +201,20 @@ def cleanup_command(options: Options, *, force: bool, forget_cluster: bool) -> N
     cluster, and founds none. It cannot vote in its old cluster until that has removed it.
     """
     from node.maintenance.state_reset import clean_up
+    from node.tracker.ownership.pin_record import recorded_index
+
+    def applied_from_log(name: str) -> int:
+        folder = options.folder()
+        return max(recorded_index(record, name) for record in (folder.ipfs_pins, folder.store_pins))
 
     if not (force or options.force):
         _confirm(options, "forgets its pins, its members and its votes")
     with storage_errors(disk_full=RUN_AGAIN, disk_failed=RUN_AGAIN):
-        reset = clean_up(owned(options.folder()), forgets_cluster=forget_cluster)
+        reset = clean_up(
+            owned(options.folder()),
+            forgets_cluster=forget_cluster,
+            applied_from_log=applied_from_log,
+        )
     backup = str(reset.backup) if reset.backup else None
     if options.is_json:
         print_json({"id": reset.peer_id, "backup": backup, "must_join": reset.remembers_cluster})

@@ -234,9 +234,12 @@ class Folder:
         logger.warning("%s", problem)
 
     def _is_made_for_this_program(self) -> bool:
+        return self.has_own_settings() or exists(self.member_file)
+
+    def has_own_settings(self) -> bool:
+        """Tell whether service.json stems from ``raft-node init``, and not from Go's."""
         # Every `raft-node init` writes this key, and Go's init does not.
-        own = ServiceJSON.read(self.service_json).table(("consensus", "raft_node"))
-        return "bootstrap" in own or exists(self.member_file)
+        return "bootstrap" in ServiceJSON.read(self.service_json).table(("consensus", "raft_node"))
 
 
 def _folder_at(path: str | Path) -> Folder:

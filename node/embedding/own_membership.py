@@ -11,6 +11,7 @@ a log that it has set aside     asks all members that it knows of
 a log without the note          asks for nothing
 ==============================  =========================================================
 
+A peer that has founded a cluster of one does not start if it names other peers.
 ``node.peers.leaving`` and ``node.peers.returning`` have the invariants.
 """
 
@@ -18,10 +19,11 @@ from functools import partial
 
 import trio
 
+from node.config import NodeConfig
 from node.config.peer_multiaddr import split_peer_addresses
 from node.consensus import Consensus
 from node.embedding.stored_peer import StoredPeer
-from node.errors import ConfigError
+from node.errors import ConfigError, FolderError
 from node.monitoring.events import Events
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.configured_peers import connected_peers
@@ -34,6 +36,32 @@ from node.rpc.ipfs_network import IPFSNetwork
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from raft_over_libp2p.host import PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
+from raft_over_libp2p.raft.founding import has_founded_alone
+
+
+def check_not_alone(config: NodeConfig, consensus: Consensus) -> None:
+    """Raise ``FolderError`` if a peer that has founded a cluster of one is told to be in another cluster.
+
+    The peer would acknowledge writes that the named peers never get.
+    """
+    own = str(consensus.peer_id)
+    named = {
+        "--bootstrap, join= or join_multiaddresses": [
+            line for line in config.join_multiaddrs if not line.endswith(f"/{own}")
+        ],
+        "--founders or founders": config.founders,
+        "--peers or init_peerset": [peer for peer in config.init_peerset if peer != own],
+    }
+    for source, others in named.items():
+        if others and has_founded_alone(consensus.raft):
+            command = config.folder.command
+            raise FolderError(
+                f"the peer in {config.folder.path} has founded a cluster and is its only member, so it "
+                f"would take writes that {', '.join(others)} never get.\n"
+                f"To keep its cluster, start it without {source}, and let the others join it.\n"
+                f"To give up its cluster, run `{command('state cleanup')}`, and start it again. Its "
+                f"content stays, and `{command('state export -f pins.json')}` saves its pins before that."
+            )
 
 
 class OwnMembership:

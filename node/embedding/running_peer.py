@@ -14,7 +14,7 @@ from node.api.store import AsyncContentStore, ContentStore
 from node.config import NodeConfig
 from node.consensus import Consensus
 from node.embedding.clone_search import refuse_clone
-from node.embedding.own_membership import OwnMembership
+from node.embedding.own_membership import OwnMembership, check_not_alone
 from node.embedding.stored_peer import StoredPeer
 from node.http.backend import Backend
 from node.http.services import REST_API, Servers
@@ -83,7 +83,7 @@ async def run_peer(
 
     Raises:
         ListenFailed, StorageError: the peer cannot start, or its disk has failed.
-        FolderError: the folder is a copy of another peer's.
+        FolderError: the folder is a copy of another peer's, or has a cluster of one but names other peers.
         NodeError: no member added the peer.
         HistoryUnproven: the peer had left its cluster, and now has an empty Raft log. Run it again to rejoin.
 
@@ -118,6 +118,7 @@ async def run_peer(
             member_file_of(config, str(own)),
             has_left=note.has_left,
             applied_index=lambda: recorded_index(record),
+            applied_from_log=lambda name: recorded_index(record, name),
             waits_for_founders=bool(config.founders) and not note.is_emptied(),
         )
         consensus = await start(
@@ -135,6 +136,7 @@ async def run_peer(
         )
         consensus._event_log.cancel()  # noqa: SLF001 - the Member below logs these events with names
         folder_lock.push(consensus.take_folder_lock())
+        check_not_alone(config, consensus)
         if store is None:
             ipfs = await start(IPFSDaemon.open(config.ipfs, kubo))
         else:

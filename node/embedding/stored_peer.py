@@ -9,7 +9,7 @@ from keys.identity import Identity
 from keys.peer_id import PeerID
 from node.config import NodeConfig
 from node.errors import FolderError
-from node.maintenance.lost_state import check_for_loss
+from node.maintenance.lost_state import check_for_loss, check_not_restored
 from node.maintenance.own_files import make_private, remove_temporary_files
 from node.maintenance.raft_folder import locked
 from node.peers.returning import settle_replacement
@@ -47,6 +47,7 @@ class StoredPeer:
         stored = Peerstore.read(config.cluster.peerstore)
         config = replace(config, without_effect=(*config.without_effect, *stored.skipped))
         check_for_loss(config, own, stored)
+        check_not_restored(config, own)
         # Without a configured address of this peer: only the log may set that one.
         return StoredPeer(config, identity, configured.without(own).merged(stored))
 

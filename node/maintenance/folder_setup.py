@@ -140,6 +140,7 @@ def create_folder(
             if config.ipfs.managed:
                 set_up(replace(config.ipfs.managed, folder=folder), tell)
             peerstore = str(config.values["cluster.peerstore_file"])
+            # Even an empty one is needed: a founder does not start without it (``seems_restored``).
             founders.merged(to_join).write(folder.path / (peerstore or folder.peerstore))
             # The identity exists only in the old service.json, which is replaced next.
             if stored and not exists(folder.identity_json):
@@ -262,15 +263,19 @@ def _data_folders(folder: Folder, environ: Mapping[str, str]) -> list[Path]:
 
 def is_fresh(folder: Folder, path: Path, environ: Mapping[str, str]) -> bool:
     """Tell whether the peer in ``folder`` was never a member of a cluster."""
+    if not exists(folder.identity_json):
+        return False
+    return is_fresh_for(str(folder.load_identity(environ).peer_id), path)
+
+
+def is_fresh_for(own: str, path: Path) -> bool:
+    """Tell whether the data folder ``path`` of the peer ``own`` has no Raft state."""
     from raft_over_libp2p.storage.data_folder import DataFolder
     from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
     from raft_over_libp2p.types import ServerID
 
-    if not exists(folder.identity_json):
-        return False
-    own = ServerID(str(folder.load_identity(environ).peer_id))
     try:
-        with DataFolder.open(path, own, fs=ReadOnlyFileSystem()) as data:
+        with DataFolder.open(path, ServerID(own), fs=ReadOnlyFileSystem()) as data:
             return data.is_fresh
     except StorageError as error:
         raise FolderError(f"{error} Nothing was changed.") from error

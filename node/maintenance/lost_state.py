@@ -6,6 +6,7 @@ from pathlib import Path
 from node.config import NodeConfig
 from node.config.file_status import exists, is_dir
 from node.errors import FolderError
+from node.maintenance.folder_setup import is_fresh_for
 from node.manual_pages import page_path
 from node.swarm.addresses import Peerstore
 from raft_over_libp2p.storage.cluster_store import MemberFile
@@ -34,22 +35,49 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
         refounding_advice="Stop the one with the wrong list, correct its init_peerset and peerstore, run "
         "`raft-node state cleanup --forget-cluster`, and start it",
         fork_advice=_fork_advice(config, own),
+        old_copy_advice=_old_copy_advice(config, own),
         is_joining=is_joining and not config.is_bootstrapped,
+    )
+
+
+def _steps_to_return(config: NodeConfig, own: str) -> str:
+    command = config.folder.command
+    bootstrap = f"{command('daemon --bootstrap ADDRESS')}    # the address of that member"
+    return (
+        f"  raft-node peers rm {own}    # on a running member\n"
+        f"  {command('daemon') if config.founders else bootstrap}\n"
+    )
+
+
+def _without_majority() -> str:
+    return (
+        "If the running voters are no majority, recover them instead of `peers rm`: "
+        f"see {page_path('docs/guide/recover.md')}"
     )
 
 
 def _fork_advice(config: NodeConfig, own: str) -> str:
     command = config.folder.command
-    bootstrap = f"{command('daemon --bootstrap ADDRESS')}    # the address of that member"
     return (
         "Its content stays pinned. To bring this peer and its pins back:\n"
         f"  {command('state export -f pins.json')}\n"
         f"  {command('state cleanup')}\n"
-        f"  raft-node peers rm {own}    # on a running member\n"
-        f"  {command('daemon') if config.founders else bootstrap}\n"
+        f"{_steps_to_return(config, own)}"
         "  raft-node pin import pins.json    # on any member; --dry-run shows the changes first\n"
-        "If the running voters are no majority, recover them instead of `peers rm`: "
-        f"see {page_path('docs/guide/recover.md')}"
+        f"{_without_majority()}"
+    )
+
+
+def _old_copy_advice(config: NodeConfig, own: str) -> str:
+    command = config.folder.command
+    return (
+        "Otherwise, to return this peer to the other members:\n"
+        f"  {command('state cleanup')}\n"
+        f"{_steps_to_return(config, own)}"
+        f"{_without_majority()}\n"
+        "If no other member is left, go on with the pins of the copy. Later content stays as leftovers:\n"
+        f"  {command('state export -f pins.json')}\n"
+        f"  {command('state import pins.json')}"
     )
 
 
@@ -71,6 +99,36 @@ def proof_of_membership(config: NodeConfig, own: str) -> Path | None:
         return config.folder.member_file
     peerstore = config.cluster.peerstore
     return peerstore if had_logged_address(config, own, Peerstore.read(peerstore)) else None
+
+
+def seems_restored(config: NodeConfig) -> bool:
+    """Tell whether a founder without a log would have only its key and settings, as from a backup.
+
+    Every ``init`` writes a peerstore, even an empty one, so that file tells a first start from a restored
+    one. Go's settings are exempt, because charts and tools for Go provide just the two files.
+    """
+    has_peerstore = exists(config.folder.peerstore) or exists(config.cluster.peerstore)
+    return config.is_bootstrapped and not has_peerstore and config.folder.has_own_settings()
+
+
+def check_not_restored(config: NodeConfig, own: str) -> None:
+    """Raise ``FolderError`` if the peer ``own`` :func:`seems_restored`, and would found a second cluster."""
+    folder, data = config.folder, config.data_folder
+    if not seems_restored(config) or (exists(data) and not is_fresh_for(own, data)):
+        return
+    # With this file, the peer founds no cluster even if an attempt to join leaves a peerstore.
+    with suppress(OSError):
+        folder.member_file.touch(0o600)
+    raise FolderError(
+        f"{folder.path} has no Raft log, and lacks the file peerstore that `raft-node init` writes. So "
+        "this peer seems to be restored from its key and settings, and would found a second cluster. "
+        "To return it to its cluster:\n"
+        f"{_steps_to_return(config, own)}"
+        f"{_without_majority()}\n"
+        "If the peer is new, or its cluster is gone for good, use `raft-node snapshot restore FILE`, or "
+        "let it found an empty cluster:\n"
+        f"  {folder.command('state cleanup --forget-cluster')}"
+    )
 
 
 def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:

@@ -12,6 +12,7 @@ Invariants, which also hold after a crash at any step:
 An interrupted command is completed by running it again.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,7 +24,7 @@ from node.errors import FolderError
 from node.maintenance import raft_folder
 from node.maintenance.export_files import ExportFile
 from node.maintenance.imported_pins import PinTally, collected
-from node.maintenance.lost_state import proof_of_membership
+from node.maintenance.lost_state import proof_of_membership, seems_restored
 from node.maintenance.recover import check_no_other_founders, open_data, read_stopped_peer
 from node.migration.from_go import held_cids
 from node.swarm.addresses import Peerstore
@@ -47,10 +48,13 @@ class Reset:
     """Whether other peers may continue the old cluster, so that this one must not found a new one."""
 
 
-def clean_up(folder: Folder, *, forgets_cluster: bool) -> Reset:
+def clean_up(
+    folder: Folder, *, forgets_cluster: bool, applied_from_log: Callable[[str], int] = lambda _: 0
+) -> Reset:
     """Set the Raft data of the peer in ``folder`` aside, also if it is damaged or that of a Go peer.
 
     With ``forgets_cluster``, the next start is a first start even if the cluster had other members.
+    ``applied_from_log`` is that of ``MemberFile``.
 
     Raises:
         FolderError, ConfigError: ``folder`` is not that of a peer; nothing was changed.
@@ -60,7 +64,8 @@ def clean_up(folder: Folder, *, forgets_cluster: bool) -> Reset:
     own, config = read_stopped_peer(folder)
     data = config.data_folder.absolute()
     raft_folder.check_movable(data)
-    remembers = _had_others(config, own) and not forgets_cluster
+    is_restored = not raft_folder.has_files(data) and seems_restored(config)
+    remembers = (is_restored or _had_others(config, own, applied_from_log)) and not forgets_cluster
     with raft_folder.locked(config):
         if not remembers:
             _forget_cluster(config, own)
@@ -114,7 +119,9 @@ def take_over_pins_of_go(folder: Folder, own: ServerID, pinset: PinState) -> Non
     replace_file(RealFileSystem(), f"{folder.path}/{PINNED_BY_GO}", held)
 
 
-def _had_others(config: NodeConfig, own: ServerID) -> bool:
+def _had_others(
+    config: NodeConfig, own: ServerID, applied_from_log: Callable[[str], int] = lambda _: 0
+) -> bool:
     """Tell whether the cluster of the peer ``own`` had other members, or may have had."""
     data, members = config.data_folder.absolute(), tuple[ServerID, ...]()
     try:
@@ -129,6 +136,11 @@ def _had_others(config: NodeConfig, own: ServerID) -> bool:
                 members = get_configuration(stores).ids
                 # The peer has voted, but has no log entries yet.
                 if not members and not stores.is_fresh:
+                    return True
+                # An old copy lacks the members that were added since.
+                covered = [info.meta.index for info in stores.snapshots.list()]
+                last_index = max([stores.log.last_index(), *covered])
+                if stores.cluster and applied_from_log(stores.cluster.log_name) > last_index:
                     return True
     except DataDirLocked:
         raise
@@ -145,10 +157,13 @@ def _mark_as_member(folder: Folder) -> None:
 
 
 def _forget_cluster(config: NodeConfig, own: ServerID) -> None:
-    """Remove the evidence of past membership: the member file, and this peer's own entry in the peerstore."""
+    """Remove the evidence of past membership: the member file, and this peer's own entry in the peerstore.
+
+    A missing peerstore is such evidence, too (``seems_restored``).
+    """
     stored = Peerstore.read(config.cluster.peerstore)
     try:
-        if own in stored.addresses:
+        if own in stored.addresses or not exists(config.cluster.peerstore):
             stored.without(own).write(config.cluster.peerstore)
         config.folder.member_file.unlink(missing_ok=True)
     except OSError as error:

@@ -434,16 +434,22 @@ def has_entries(path: Path) -> bool:
     return bool(_number_in(path, "SELECT count(*) FROM (SELECT 1 FROM pins LIMIT 1)"))
 
 
-def recorded_index(path: Path) -> int:
-    """Return the applied index at the last change of a record that is not in use, or 0 if it is unknown."""
-    return _number_in(path, "SELECT ifnull(CAST(max(applied_index) AS INTEGER), 0) FROM history")
+def recorded_index(path: Path, log_name: str | None = None) -> int:
+    """Return the applied index at the last change of a record that is not in use, or 0 if it is unknown.
+
+    With ``log_name``, an index of another log counts as unknown (``MemberFile.applied_from_log``).
+    """
+    query = "SELECT ifnull(CAST(max(applied_index) AS INTEGER), 0) FROM history"
+    if log_name is None:
+        return _number_in(path, query)
+    return _number_in(path, f"{query} WHERE log_id = ?", log_name)
 
 
-def _number_in(path: Path, query: str) -> int:
+def _number_in(path: Path, query: str, *parameters: object) -> int:
     with suppress(*SQLITE_ERRORS, OSError):
         if path.exists():
             with closing(connect(path)) as record:
-                return int(record.execute(query).fetchall()[0][0])
+                return int(record.execute(query, parameters).fetchall()[0][0])
     return 0
 
 

@@ -7,6 +7,8 @@ from typing import Final, Protocol
 
 import trio
 
+from keys.peer_id import PeerID
+from node.daemon.bootstrap import bootstrap_variables
 from tests.system.chaos.peers import Peer, PythonPeer, Standing
 
 _PAUSE_S: Final = 0.25
@@ -56,7 +58,7 @@ async def bring_back(peer: PythonPeer, members: Sequence[PythonPeer], cluster: C
                 steps.append(f"ready {under}")
                 break
         elif waits_for_operator(peer):
-            await _start_as_advised(peer)
+            await _start_as_advised(peer, members)
         elif status is None or _joins_by_itself(peer, status["last_index"]):
             continue
         elif await cluster.ask_to_add(peer, asked):
@@ -74,8 +76,12 @@ def _joins_by_itself(peer: PythonPeer, last_index: int) -> bool:
     return peer.joins and not last_index
 
 
-async def _start_as_advised(peer: PythonPeer) -> None:
+async def _start_as_advised(peer: PythonPeer, members: Sequence[PythonPeer]) -> None:
     async with peer.process_lock:
         if waits_for_operator(peer):
             peer.environment = dict(re.findall(r"(CLUSTER_RAFT\w+)=(\w*)", peer.said()))
+            if "--bootstrap ADDRESS" in peer.said():
+                addresses = [each.member.multiaddr for each in members]
+                peer.environment = bootstrap_variables(addresses, PeerID.parse(peer.peer_id))
+                peer.joins = True
             await peer.start()

@@ -60,6 +60,7 @@ def test_founder_stops_and_returns_as_its_message_says(
         start_with_a_pin(daemons, joins=founders == 1)
         lost, member, _ = daemons
         lose(lost, only_key_survives=only_key_survives)
+        (lost.folder / "peerstore").touch()  # As `init` with the old key leaves it.
         for _ in range(2):
             lost.start()
             assert 2 == lost.wait(), lost.said()
@@ -79,6 +80,27 @@ def test_founder_stops_and_returns_as_its_message_says(
         lost.start()
 
         lost.wait_until(lambda status: (status["standing"], status["pins"]) == ("voter", 1))
+
+
+def _return_with_bootstrap(lost: Daemon, member: Daemon) -> None:
+    assert f"raft-node peers rm {lost.peer_id}" in lost.said()
+    assert "raft-node daemon --bootstrap ADDRESS" in lost.said()
+    assert 0 == member.command("peers", "rm", lost.peer_id).returncode
+    lost.arguments = ("--bootstrap", member.multiaddr)
+    lost.start()
+    lost.wait_for("votes after")
+    assert pins_of(member) == pins_of(lost)
+
+
+def test_founder_with_only_its_key_and_settings_returns_as_its_message_says(tmp_path: Path) -> None:
+    with made_peers(tmp_path, 3, founders=1) as daemons:
+        start_with_a_pin(daemons, joins=True)
+        lost, member, _ = daemons
+        lose(lost, only_key_survives=True)
+        lost.start()
+
+        assert (2, False) == (lost.wait(), (lost.folder / "raft").exists()), lost.said()
+        _return_with_bootstrap(lost, member)
 
 
 @pytest.mark.long
