@@ -5,10 +5,12 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final, cast
 
 import trio
-from libp2p.abc import INetStream
+from libp2p.abc import IMuxedConn, INetStream
 from libp2p.custom_types import StreamHandlerFn
 from libp2p.network.swarm import Swarm
-from libp2p.security.insecure.transport import PLAINTEXT_PROTOCOL_ID
+from libp2p.security.insecure.transport import InsecureSession
+from libp2p.security.tls.certificate import LIBP2P_EXTENSION_OID
+from libp2p.security.tls.io import TLSReadWriter
 from libp2p.stream_muxer.mplex.mplex import MPLEX_PROTOCOL_ID
 from libp2p.transport.websocket.transport import WebsocketTransport
 
@@ -20,6 +22,10 @@ from raft_over_libp2p.transport.stream_rate import StreamRate
 CLOSE_TIMEOUT_S: Final = 1.0
 """Timeout to reset a stream or to close a connection."""
 NO_MPLEX: Final = "py-libp2p's mplex cannot write to a stream while a read waits"
+NO_PROOF: Final = (
+    "the peer's connection proves no peer ID, because it is plaintext, or TLS without libp2p's "
+    "certificate; give both hosts Noise or TLS in sec_opt"
+)
 BUILT_IN: Final = ("/ipfs/id/", "/ipfs/ping/")
 """The protocols that py-libp2p serves by itself."""
 _WARNINGS_PER_S: Final = 1
@@ -108,6 +114,20 @@ def _limit_close_waits(swarm: Swarm) -> None:
     upgrader.upgrade_security = upgrade_security
 
 
+def proves_peer_id(connection: IMuxedConn) -> bool:
+    """Tell whether the peer of ``connection`` has shown that it has the key of its ID.
+
+    py-libp2p believes any ID in plaintext, which its default host accepts. With AutoTLS, it also believes
+    an unsigned key in place of the certificate's.
+    """
+    session = getattr(connection, "secured_conn", None)
+    if isinstance(tls := getattr(session, "conn", None), TLSReadWriter):
+        certificate = tls.get_peer_certificate()
+        extensions = certificate.extensions if certificate else ()
+        return any(each.oid == LIBP2P_EXTENSION_OID for each in extensions)
+    return not isinstance(session, InsecureSession)
+
+
 def prepare_host(swarm: Swarm) -> StreamGuard:
     """Check the host of ``swarm``, and give it a :class:`StreamGuard`. A second call returns the same one.
 
@@ -117,18 +137,14 @@ def prepare_host(swarm: Swarm) -> StreamGuard:
     """
     if isinstance(swarm.common_stream_handler, StreamGuard):
         return swarm.common_stream_handler
-    # QUIC brings its own encryption and muxer.
-    if not all(each.provides_native_muxing for each in swarm.transport_manager.get_transports()):
-        if next(iter(swarm.upgrader.muxer_multistream.transports), None) == MPLEX_PROTOCOL_ID:
-            raise LocalProtocolError(
-                f"the host prefers mplex, and {NO_MPLEX}; "
-                'create it with new_host(muxer_preference="YAMUX")'
-            )
-        if PLAINTEXT_PROTOCOL_ID in swarm.upgrader.security_multistream.transports:
-            _log.warning(
-                "the host accepts unencrypted connections, in which a peer can claim any ID; "
-                "pass new_host a sec_opt with only Noise or TLS"
-            )
+    # QUIC brings its own muxer.
+    is_quic = all(each.provides_native_muxing for each in swarm.transport_manager.get_transports())
+    muxer = next(iter(swarm.upgrader.muxer_multistream.transports), None)
+    if muxer == MPLEX_PROTOCOL_ID and not is_quic:
+        raise LocalProtocolError(
+            f"the host prefers mplex, and {NO_MPLEX}; "
+            'create it with new_host(muxer_preference="YAMUX")'
+        )
     for transport in swarm.transport_manager.get_transports():
         if isinstance(transport, WebsocketTransport) and swarm.background_nursery is not None:
             transport.set_background_nursery(cast("Any", _WebSocketTasks(swarm.background_nursery)))

@@ -27,7 +27,13 @@ from libp2p.stream_muxer.mplex.mplex import Mplex
 from multiaddr import Multiaddr
 
 from raft_over_libp2p.transport.boundary import Boundary, describe
-from raft_over_libp2p.transport.host_checks import CLOSE_TIMEOUT_S, NO_MPLEX, prepare_host
+from raft_over_libp2p.transport.host_checks import (
+    CLOSE_TIMEOUT_S,
+    NO_MPLEX,
+    NO_PROOF,
+    prepare_host,
+    proves_peer_id,
+)
 from raft_over_libp2p.transport.host_claims import HostClaim
 from raft_over_libp2p.transport.negotiation import Negotiation, NegotiationFailed
 from raft_over_libp2p.transport.priority import Priority
@@ -301,10 +307,16 @@ class HostAdapter:
         handler: Callable[[RaftStream], Awaitable[None]],
         protocol: str = RAFT_PROTOCOL,
     ) -> None:
-        """Call ``handler`` for each inbound stream of ``protocol``, in place of an earlier handler."""
+        """Call ``handler`` for each inbound stream of ``protocol``, in place of an earlier handler.
+
+        A stream whose connection proves no peer ID is reset.
+        """
 
         async def serve_stream(net_stream: INetStream) -> None:
             stream = RaftStream(net_stream, self, protocol)
+            if not proves_peer_id(net_stream.muxed_conn):
+                await stream.reset()
+                return
             try:
                 await handler(stream)
             except Exception:  # noqa: BLE001 - see below
@@ -449,6 +461,8 @@ class HostAdapter:
         usable = [each for each in reversed(connections) if not isinstance(each.muxed_conn, Mplex)]
         if not usable:
             raise PeerUnreachable(f"the peer connected with mplex, and {NO_MPLEX}")
+        if not (usable := [each for each in usable if proves_peer_id(each.muxed_conn)]):
+            raise PeerUnreachable(NO_PROOF)
         connection = min(usable, key=is_relayed)
         opened: INetStream | IMuxedStream
         with _boundary_of(peer):
