@@ -37,8 +37,8 @@ class Changes[StateT, OpT]:
     """An async iterator over changes of the state. The first one is the current state.
 
     After a restart or a join, the first change waits until the server has replayed its old log, or is in
-    sync. That may need a leader. A founder of a new cluster needs none: it yields its empty state after
-    at most three heartbeat timeouts.
+    sync. That may need a leader. A new cluster of several founders needs one, too, because a founder
+    that has lost all its files cannot tell that its cluster exists.
 
     A subscriber never delays Raft. Operations of several batches are joined until the subscriber
     asks for them. After more than 4096 of them or 16 MiB, and after a snapshot or a rollback, it gets

@@ -33,7 +33,6 @@ from raft_over_libp2p import limits as raft_limits
 from raft_over_libp2p.core import disk_pace, leader, state
 from raft_over_libp2p.host import limits as host_limits
 from raft_over_libp2p.host import secret_warnings
-from raft_over_libp2p.raft import replay
 from tests.project.documents.numbers import (
     each_place,
     missing,
@@ -68,7 +67,6 @@ PINSET_SPACE = 1 + DATABASE_SIZE_RATIO
 EMPTY_LOG_BYTES = (
     2 * int(_found("raft_over_libp2p/limits.py", r"SEGMENT_BYTES.* (\d+) \* MIB")) << 20
 )
-FOUNDER_WAIT_S = replay._FOUNDER_TIMEOUTS * RAFT.heartbeat_timeout_s
 SOCKET_PATH_BYTES = _found("node/config/endpoint.py", r"PATH_BYTES.* = (\d+) if .* else (\d+)")
 
 PAGES = {
@@ -240,7 +238,6 @@ PAGES = {
             number(raft_limits.MAX_CHANGE_OPS),
             size(raft_limits.MAX_CHANGE_BYTES),
         ],
-        "Restart": [number(replay._FOUNDER_TIMEOUTS), 2 * seconds(FOUNDER_WAIT_S)],
         "Errors": [seconds(CONSENSUS.leader_timeout_s + CONSENSUS.network_timeout_s)],
     },
     "docs/embedding/servers.md": {
@@ -267,7 +264,6 @@ PAGES = {
         ],
         "Watching changes": [
             number(raft_limits.MAX_CHANGE_OPS),
-            number(replay._FOUNDER_TIMEOUTS, of="timeouts"),
             size(raft_limits.MAX_CHANGE_BYTES),
             seconds(2 * RAFT.commit_timeout_s, raft_limits.BURST_S),
         ],

@@ -1,6 +1,6 @@
 """A follower of the pinset never starts from a state that lacks the pins of before a restart or a join."""
 
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from types import SimpleNamespace
 
 import pytest
@@ -11,7 +11,7 @@ from node.monitoring.watches import Watches
 from pinstate import PinState
 from raft_over_libp2p import Change, NoState, ProposalRefused, RaftConfig, StateLost
 from raft_over_libp2p.storage.filesystem import read_file, replace_file
-from tests.support.node.world import PEERS, a_world, pin
+from tests.support.node.world import FIVE_PEERS, PEERS, a_world, pin
 
 PINS = [pin(str(number)) for number in range(3)]
 ONE_BY_ONE = {"raft": RaftConfig(max_append_entries=1, max_inflight_appends=1)}
@@ -69,7 +69,7 @@ async def test_subscription_to_states_waits_for_the_pins_after_the_snapshot(
             await peer.log_pin(PINS[0])
             await peer.raft.snapshot()
             await peer.log_pin(PINS[1])
-        async with world.peer(PEERS[0]) as peer, aclosing(peer._oplog.subscribe()) as states:
+        async with world.peer(PEERS[0], []) as peer, aclosing(peer._oplog.subscribe()) as states:
             assert 1 == len(peer.state())
             assert PinState(PINS[:2]) == await anext(states)
 
@@ -90,18 +90,64 @@ async def test_peer_that_stopped_with_a_snapshot_needs_no_leader(autojump_clock)
     async with a_world() as world:
         async with world.peer(PEERS[0], []) as peer:
             await peer.log_pin(PINS[0])
-        async with world.peer(PEERS[0]) as peer:
+        async with world.peer(PEERS[0], []) as peer:
             assert Change(PinState(PINS[:1]), None) == peer.changes().take()
 
 
-@pytest.mark.parametrize(("founders", "most_s"), [([], 0), (PEERS, 3)])
-async def test_new_cluster_yields_its_empty_state_without_a_leader(
-    autojump_clock, founders, most_s
-) -> None:
-    async with a_world() as world, world.peer(PEERS[0], founders) as peer:
+async def test_new_cluster_of_one_yields_its_empty_state_without_a_leader(autojump_clock) -> None:
+    async with a_world() as world, world.peer(PEERS[0], []) as peer:
         assert Change(PinState(), None) == peer.changes().take()
         assert Change(PinState(), None) == await anext(peer.changes())
-        assert (most_s, None) == (trio.current_time(), peer.raft.leader())
+        assert (0, None) == (trio.current_time(), peer.raft.leader())
+
+
+async def test_new_cluster_of_several_yields_its_empty_state_without_a_write(
+    autojump_clock,
+) -> None:
+    async with a_world() as world, world.peer(PEERS[0]) as one, world.peer(PEERS[1]) as two:
+        with trio.fail_after(10):
+            assert 2 * [Change(PinState(), None)] == [await anext(p.changes()) for p in (one, two)]
+
+
+@pytest.mark.parametrize("first", [None, PinState([pin("first")])], ids=["empty", "first pinset"])
+async def test_wiped_founder_yields_nothing_until_its_cluster_returns(
+    autojump_clock, first
+) -> None:
+    def opened(number: int):
+        return world.peer(PEERS[number], state=first)
+
+    async with a_world() as world:
+        async with opened(0) as peer, opened(1), opened(2):
+            await peer.log_pin(PINS[0])
+            await trio.sleep(2)
+        world.wipe(PEERS[0])
+        async with opened(0) as wiped:
+            changes = wiped.changes()
+            with trio.move_on_after(60) as waiting:
+                await anext(changes)
+            assert (True, None) == (waiting.cancelled_caught, changes.take())
+
+            async with opened(1), opened(2):
+                assert PINS[0].cid in (await anext(changes)).state
+
+
+async def test_wiped_founder_that_votes_for_a_late_founder_yields_nothing(autojump_clock) -> None:
+    """The vote admits it as a founder, but two of five elect nobody."""
+    without_pre_votes = {"raft": RaftConfig(pre_vote_disabled=True)}
+    async with a_world(FIVE_PEERS) as world:
+        async with AsyncExitStack() as stack:
+            for peer in FIVE_PEERS[:4]:
+                await stack.enter_async_context(world.peer(peer, FIVE_PEERS))
+            await world.peers[FIVE_PEERS[0]].log_pin(PINS[0])
+        world.wipe(FIVE_PEERS[0])
+        async with (
+            world.peer(FIVE_PEERS[0], FIVE_PEERS) as wiped,
+            world.peer(FIVE_PEERS[4], FIVE_PEERS, **without_pre_votes),
+        ):
+            await trio.sleep(30)
+
+            assert wiped.raft._driver.standing.is_admitted
+            assert wiped.changes().take() is None
 
 
 @pytest.mark.slow
