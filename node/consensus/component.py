@@ -32,11 +32,12 @@ from node.consensus.arguments import (
     checked_pin,
     default_member_file,
     founder_multiaddrs,
+    is_of_daemon,
     peer_multiaddr,
 )
 from node.consensus.bare_member import BareMember
 from node.consensus.event_log import log_events
-from node.consensus.first_pinset import fingerprint_to_tell, store_first_snapshot
+from node.consensus.first_pinset import check_is_stored, fingerprint_to_tell, store_first_snapshot
 from node.consensus.forwarding import Forwarder
 from node.consensus.go_turns import GoTurns
 from node.consensus.history import History, history_of
@@ -49,7 +50,7 @@ from node.consensus.own_writes import until_applied
 from node.consensus.pin_writes import PinSender
 from node.consensus.readiness import Readiness
 from node.consensus.rollback import roll_back
-from node.consensus.unstored_pins import UnstoredPins
+from node.consensus.unstored_pins import UnstoredPins, refuse_mistake
 from node.consensus.voters import Voters
 from node.consensus_config import ConsensusConfig
 from node.pinset.database import damage_alone
@@ -68,6 +69,7 @@ from pinstate.log_op import LogOp, OpCodec
 from pinstate.pin import Pin
 from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
+from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.status import CoreStatus
 from raft_over_libp2p.errors import (
     NoState,
@@ -79,6 +81,7 @@ from raft_over_libp2p.errors import (
 from raft_over_libp2p.oplog import OpLog
 from raft_over_libp2p.raft.founding import compare_founders_by
 from raft_over_libp2p.raft.metrics import RaftMetrics
+from raft_over_libp2p.raft.named_founders import check_not_alone, guard_against_strangers
 from raft_over_libp2p.raft.raft import Raft
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.status import RaftStatus
@@ -107,6 +110,10 @@ SHUTDOWN_STEP_S: Final = 3.0
 MAX_SHUTDOWN_SNAPSHOT_PINS: Final = 100_000
 """A larger database gets no last snapshot. That would take seconds, and a restart does not need it."""
 _FORMS_WITHOUT_TRIO: Final = "AsyncioConsensus or BlockingConsensus"
+_NO_LEADERS: Final = (
+    "this peer cannot wait to be added, because its host has no secret, and any cluster could add it. "
+    "Give all hosts a secret, or name the members in ConsensusConfig(raft=RaftConfig(trusted_peers=...))"
+)
 
 
 class Consensus:
@@ -143,17 +150,19 @@ class Consensus:
 
         Go and Python daemons can add this peer, and write while it leads. They see a member that
         stores no content. If ``host`` has a cluster secret, a peer with that secret may add
-        itself, as at a daemon. On another host, only a peer in ``trusted_peers`` may do that.
+        itself, as at a daemon. On another host, only a peer in ``trusted_peers`` may do that. There,
+        this peer also follows only its members, and ``trusted_peers`` or else ``cluster_peers``.
 
         Args:
             cluster_peers: the first voters of a new cluster, this peer included. Give every first
                 voter the same list; an empty one creates a cluster of one. With None this
-                peer waits until a cluster adds it. If ``data_folder`` has Raft data, only the
-                addresses in the list are used.
+                peer waits until a cluster adds it. If ``data_folder`` has Raft data, the members
+                come from there.
             host: any running py-libp2p host, or a context manager that runs one (``open_host``).
             data_folder: the folder for the log and the snapshots.
             state: the pinset with which the cluster is founded, by default an empty one. Give every
                 founder the same. A founder's new folder stores it, and each peer that joins gets it.
+                A folder that has a snapshot ignores it.
             config: timeouts and limits.
             dial: connects ``host`` to a member, by default with the host's own dialler.
             addresses: stores the peer addresses in the log, by default in ``data_folder/peerstore``.
@@ -170,7 +179,10 @@ class Consensus:
             StorageError: the folder is locked, damaged, or belongs to another peer or to a Go peer.
                 If the disk fails later, the block is cancelled and this is raised.
             LocalProtocolError: ``host`` runs another Raft server, and one of the two has or awaits other
-                members. Or the other founders have another ``state``; that cancels the block.
+                members. Or the folder has a cluster that never had another member, and ``cluster_peers``
+                names other peers. Or the other founders have another ``state``; that cancels the block.
+            ValueError: only this peer would have the pins in ``state``. Or it would wait to be added on
+                a host without a secret, and has no ``trusted_peers``.
 
         """
         check_trio("Consensus", f"use {_FORMS_WITHOUT_TRIO}")
@@ -201,13 +213,14 @@ class Consensus:
         async with cls.open_on(
             Libp2pTransport(host, timing, dial=dial, until_ready=readiness.until_ready),
             cluster_peers,
-            PeerID.from_bytes(host.get_id().to_bytes()),
+            plain_host.peer_id,
             data_folder,
             state,
             config=config,
             addresses=addresses,
             member_file=member_file,
             database=None if database is None else Path(database),
+            has_secret=plain_host.is_private,
         ) as consensus:
             consensus._host = host  # noqa: SLF001
             consensus.set_client(RpcClient(streams))
@@ -231,10 +244,12 @@ class Consensus:
         sync_inline: bool = False,
         member_file: MemberFile | None = None,
         database: Path | None = None,
+        has_secret: bool = True,
     ) -> AsyncIterator[Consensus]:
         """As :meth:`open`, on any transport and file system, for example in tests.
 
-        This peer serves no RPC, and has no RPC client before :meth:`set_client`.
+        This peer serves no RPC, and has no RPC client before :meth:`set_client`. Pass ``has_secret=False``
+        if strangers can use ``transport``.
         """
         founders = None if cluster_peers is None else founder_multiaddrs(cluster_peers)
         config = checked("config", config or ConsensusConfig(), ConsensusConfig)
@@ -242,6 +257,7 @@ class Consensus:
         consensus = cls(
             own, config, addresses or NoAddresses(), state, database, sync_inline=sync_inline
         )
+        consensus._has_secret = has_secret
         with single_error(), damage_alone():
             async with AsyncExitStack() as stack:
                 if consensus._database is not None:
@@ -275,6 +291,7 @@ class Consensus:
         self._config = config
         self._forwarder = Forwarder(config, lambda: self.raft)
         self._initial_state = state or PinState()
+        self._has_secret = True
         self._sync_inline = sync_inline
         self._relay_report: Callable[[], RelayReport] = RelayReport
         self._membership = ClusterMembership(
@@ -293,7 +310,7 @@ class Consensus:
                 self._peerstore = addresses
             self._database = DatabaseFSM(
                 database,
-                self._initial_state,
+                PinState(),
                 self._membership.apply,
                 is_inline=sync_inline,
                 before_write=self._peerstore.save if self._peerstore else lambda: None,
@@ -335,22 +352,35 @@ class Consensus:
                 self._cluster_store = folder.cluster or self._cluster_store
                 covered = [info.meta.index for info in folder.snapshots.list()]
                 self._opened_index = max([folder.log.last_index(), *covered])
+                named = list(map(PeerID.of, founders or ()))
                 if folder.is_fresh and founders is not None:
-                    first = first_configuration(list(map(PeerID.of, founders)), self.peer_id)
+                    first = first_configuration(named, self.peer_id)
                     await self._bootstrap(folder, transport, first)
+                check_is_stored(folder, self._initial_state)
+                founder_ids = list(map(str, named))
+                config = guard_against_strangers(
+                    self._config.raft, founder_ids, has_secret=self._has_secret
+                )
+                may_be_led = self._has_secret or config.trusted_peers or founders is not None
+                if not (may_be_led or self._opened_index or is_of_daemon(member_file)):
+                    raise ValueError(_NO_LEADERS)
                 self._cluster_store.first_state = fingerprint_to_tell(folder, self._initial_state)
                 self._membership.remember_founders(founders or (), self.peer_id)
                 async with (
-                    self._open_oplog(folder, transport) as self._oplog,
+                    self._open_oplog(folder, transport, config) as self._oplog,
                     trio.open_nursery() as nursery,
                 ):
                     self._tasks = nursery
-                    self._oplog.raft._forms_without_trio = _FORMS_WITHOUT_TRIO  # noqa: SLF001
+                    raft = self._oplog.raft
+                    if not is_of_daemon(member_file):
+                        check_not_alone(raft._driver, founder_ids, "log_add_peer")  # noqa: SLF001
+                    raft._forms_without_trio = _FORMS_WITHOUT_TRIO  # noqa: SLF001
+                    raft._follows_confirmed_members = config != self._config.raft  # noqa: SLF001
                     self._sender = PinSender(self._oplog, self._forwarder, self._config, nursery)
                     if self._peerstore is not None:
                         await nursery.start(self._peerstore.keep_saving)
                     judge = partial(conditional.surely_unchanged, self._oplog)
-                    self._oplog.raft.judge_conditions_by(judge)
+                    raft.judge_conditions_by(judge)
                     nursery.start_soon(self._membership.log_missing_addresses)
                     nursery.start_soon(self._keep_ready)
                     task_status.started()
@@ -373,16 +403,16 @@ class Consensus:
             folder.bootstrap(first, GoConfigurationCodec())
 
     def _open_oplog(
-        self, folder: DataFolder, transport: Transport
+        self, folder: DataFolder, transport: Transport, config: RaftConfig
     ) -> AbstractAsyncContextManager[OpLog[PinState, LogOp]]:
         if self._database is not None:
-            return self._database.serve(folder, self.history().log_id, transport, self._config.raft)
+            return self._database.serve(folder, self.history().log_id, transport, config)
         return OpLog.open(
             folder=folder,
             transport=transport,
-            state=self._initial_state,
+            state=PinState(),
             codec=OpCodec(),
-            config=self._config.raft,
+            config=config,
             sync_inline=self._sync_inline,
             applied=self._membership.apply,
             check=OpCodec().check,
@@ -492,10 +522,15 @@ class Consensus:
             OutcomeUnknown: the pin may be applied, now or later. It is safe to repeat the call.
 
         """
-        raft = self._running_oplog().raft
-        await self._running_sender().send(LogOp.pin(checked_pin(pin)), timeout_s, forwarded_by)
+        oplog, sender, pin = self._running_oplog(), self._running_sender(), checked_pin(pin)
         if forwarded_by is None:
-            self._unstored_pins.check(pin, raft.configuration().ids)
+            try:
+                refuse_mistake(pin)
+            except ValueError:  # Only this rare case needs the stored pin, which may be on disk.
+                refuse_mistake(pin, oplog.local_state.get(pin.cid))
+        await sender.send(LogOp.pin(pin), timeout_s, forwarded_by)
+        if forwarded_by is None:
+            self._unstored_pins.check(pin, oplog.raft.configuration().ids)
 
     @raises_node_errors
     async def log_unpin(
@@ -528,6 +563,9 @@ class Consensus:
 
         """
         writes = [conditional.write_of(*change) for change in changes]
+        for old, new in changes:
+            if new is not None:
+                refuse_mistake(new, old)
         committed = await self._running_sender().send_if_unchanged(writes, timeout_s)
         for old, new in compress(changes, committed):
             if new and (old is None or old.expire_at != new.expire_at):
@@ -595,8 +633,8 @@ class Consensus:
         """Subscribe to the operations that this peer applies.
 
         The iterator yields the current pinset first, and then each change until this peer shuts down.
-        Operations on members are among them. After a restart or a join, the first item waits until this
-        peer has its pinset back, which may need a leader. See :class:`~raft_over_libp2p.Changes`.
+        Operations on members are among them. The first item waits until this peer has its cluster's
+        pinset, which may need a leader. See :class:`~raft_over_libp2p.Changes`.
         """
         return self._running_oplog().changes()
 
@@ -791,11 +829,6 @@ class Consensus:
         raft = self.raft
         if not self._is_ready or raft.is_loading or (raft.leader() and not raft.is_in_sync):
             await self.wait_for_sync(timeout_s=timeout_s)
-            if not self._is_ready and self._initial_state and not raft.status().core.snapshot_index:
-                logger.warning(
-                    "the state that was passed to open stays on this peer, because only a founder's new "
-                    "folder stores it. The pinsets differ unless every member passes the same state"
-                )
             self._is_ready = True
 
     async def _keep_ready(self) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
+from node.consensus.unstored_pins import refuse_mistake
 from pinstate.cid import cid_text
 from pinstate.errors import UnstorablePin
 from pinstate.limits import MAX_RECORD_BYTES
@@ -30,6 +31,8 @@ def store_first_snapshot(folder: DataFolder, first: Configuration, state: PinSta
 
     A snapshot appears atomically, so after a crash the folder is either new or has the whole pinset.
     """
+    for pin in state.unordered():
+        refuse_mistake(pin)
     begin_bootstrap(folder, first)
     meta = SnapshotMeta(
         index=FIRST_ENTRY.index,
@@ -46,6 +49,18 @@ def _pins(state: PinState) -> Iterator[tuple[bytes, bytes]]:
         if len(value) > MAX_RECORD_BYTES - _RECORD_OVERHEAD_BYTES:  # No member could decode it.
             raise UnstorablePin(f"pin {cid_text(cid)} is too large: it has {len(value)} bytes")
         yield cid, value
+
+
+def check_is_stored(folder: DataFolder, state: PinState) -> None:
+    """Raise ``ValueError`` if ``state`` has pins, and ``folder`` has no snapshot that stands for them.
+
+    A later snapshot may have replaced the first one, so the pins cannot be compared.
+    """
+    if state and not (folder.snapshots.list() or folder.snapshots.skipped):
+        raise ValueError(
+            f"only this member would have the pins in state, because it founds no cluster with them in "
+            f"{folder.path}. Open it without state, and commit the pins with log_pin"
+        )
 
 
 def fingerprint_to_tell(folder: DataFolder, state: PinState) -> str | None:

@@ -47,7 +47,7 @@ _OPEN: Final = frozenset(
 def policy_of(consensus: ServedConsensus, *, may_join: bool = True) -> Authorise:
     """Return the function that authorises calls to the peer of ``consensus``.
 
-    Without ``may_join``, only a trusted peer can add itself.
+    Without ``may_join``, only a trusted peer can add itself, or tell this peer where its cluster is.
     """
 
     def authorise(caller: PeerID, service_id: ServiceID, argument: bytes) -> bool:
@@ -55,7 +55,9 @@ def policy_of(consensus: ServedConsensus, *, may_join: bool = True) -> Authorise
             service_id in _OPEN
             or consensus.is_trusted(caller)
             # A new or removed peer does not know yet which member will add it.
-            or (service_id == CONNECT_TO and consensus.peer_id not in consensus.peers())
+            or (
+                may_join and service_id == CONNECT_TO and consensus.peer_id not in consensus.peers()
+            )
             or (may_join and service_id == TAKE_PLACE)
             or (may_join and _peer_to_add(service_id, argument) == caller.multihash)
         )

@@ -6,6 +6,7 @@ from typing import Final
 
 import trio
 
+from node.consensus.unstored_pins import refuse_mistake
 from node.pinset.stored_state import reading
 from pinstate.log_op import LogOp
 from pinstate.state import PinState
@@ -21,11 +22,23 @@ async def roll_back(oplog: OpLog[PinState, LogOp], state: PinState, deadline: fl
     if not oplog.raft.is_leader:
         raise NotLeader(oplog.raft.leader())
     await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
+    async for _ in reading(oplog.local_state, _refuse_mistakes(oplog.local_state, state)):
+        await trio.lowlevel.checkpoint()
     async for ops in reading(oplog.local_state, _difference(oplog.local_state, state)):
         await trio.lowlevel.checkpoint()
         if ops:
             await oplog.commit_ops(ops, timeout_s=deadline - trio.current_time())
     await oplog.rollback(b"", timeout_s=deadline - trio.current_time())
+
+
+def _refuse_mistakes(current: PinState, wanted: PinState) -> Iterator[None]:
+    """Check all new pins before the first one is committed. Yield after each batch."""
+    pins = wanted.unordered()
+    while batch := list(islice(pins, ROLLBACK_BATCH_OPS)):
+        for pin in batch:
+            if pin.expire_at:
+                refuse_mistake(pin, current.get(pin.cid))
+        yield
 
 
 def _difference(current: PinState, wanted: PinState) -> Iterator[list[LogOp]]:

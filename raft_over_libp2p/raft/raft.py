@@ -17,6 +17,7 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import asynccontextmanager, contextmanager
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 import trio
@@ -80,6 +81,11 @@ class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
     """
 
     _forms_without_trio = "AsyncioRaft.serve or BlockingRaft.serve"
+    _follows_confirmed_members = False
+    """Whether the members in :meth:`confirm_removal` may lead a server that has no secret.
+
+    A joining daemon is given one member, and learns the others from it.
+    """
 
     @staticmethod
     @asynccontextmanager
@@ -116,7 +122,8 @@ class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
             LogForked: the leader contradicts committed entries. This cancels the block, and ends each
                 later start on this folder.
             LocalProtocolError: ``host`` runs another Raft server, and one of the two has or awaits
-                other members. See also :meth:`open`.
+                other members. Or ``folder`` has a cluster that never had another member, and
+                ``founders`` names other servers. See also :meth:`open`.
             StorageError: see :meth:`open`.
 
         """
@@ -619,6 +626,10 @@ class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
         members = [members] if isinstance(members, str) else list(map(str, members))
         if self.server_id in members:
             raise LocalProtocolError(f"{self.server_id} is still a member; remove it first")
+        if self._follows_confirmed_members:
+            config = self._driver.config
+            leaders = frozenset(members).union(config.trusted_peers or ())
+            self._driver.reload_config(replace(config, trusted_peers=leaders))
         if len(members) == 1:
             await self._driver.transport.greet(ServerID(*members))
         await self._driver.standing.confirm_removal(members)

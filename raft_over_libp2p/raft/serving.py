@@ -4,7 +4,6 @@ import logging
 import os
 from collections.abc import AsyncIterator, Iterable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,9 +14,9 @@ from raft_over_libp2p.addresses import addresses_of, founding_configuration
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.ready import Alarm, Role
 from raft_over_libp2p.errors import RaftError
-from raft_over_libp2p.gate.identity import was_always_alone
 from raft_over_libp2p.raft.driver import Driver, run_driver
 from raft_over_libp2p.raft.founding import Founding
+from raft_over_libp2p.raft.named_founders import check_not_alone, guard_against_strangers
 from raft_over_libp2p.raft.published import PublishedState
 from raft_over_libp2p.raft.single_error import single_error
 from raft_over_libp2p.raft.state_machine import DecodingFSM
@@ -86,16 +85,16 @@ async def _open_driver(
         adapter = HostAdapter(host, dial)
         own_id = adapter.server_id
         founders = founders if founders.servers else Configuration.of_voters(own_id)
-        config = config or RaftConfig()
-        if config.trusted_peers is None and not adapter.is_private:
-            # Anyone can connect to this host, and could claim to be the leader.
-            config = replace(config, trusted_peers=frozenset(founders.ids))
+        config = guard_against_strangers(
+            config or RaftConfig(), founders.ids, has_secret=adapter.is_private
+        )
         folder.parent.mkdir(parents=True, exist_ok=True)
         stores = stack.enter_context(DataFolder.open(folder, own_id))
         transport = Libp2pTransport(host, TransportTiming.of(config), dial=dial)
         driver = Driver(stores, transport, fsm, config, fsm.codec)
         driver.host_claim.note_members(driver.published.members or founders.ids)
         stack.enter_context(driver.host_claim.held())
+        check_not_alone(driver, founders.ids, "join")
         _explain_membership(driver, founders)
         founding = Founding(driver, founders, partial(ask_founder, adapter))
         stack.enter_context(answer_founders(adapter, founding.report))
@@ -112,13 +111,6 @@ def _explain_membership(driver: Driver, founders: Configuration) -> None:
         _log.warning("%s", driver.standing.loss)
     elif not driver.published.members and not founders.has(own_id):
         _log.info("%s is not a founder, and waits until the leader calls join", own_id)
-    elif was_always_alone(driver.core_status()) and founders.ids != (own_id,):
-        _log.warning(
-            "%s contains a cluster of one, so the other founders are no members; add them with join, "
-            "or delete the folder and its file %s.member",
-            driver.folder.path,
-            driver.folder.path,
-        )
 
 
 async def _log_alarms(published: PublishedState) -> None:

@@ -31,12 +31,13 @@ from tests.support.waiting import eventually, until
 
 RELEASE = "6f1cf11"
 PLAIN = (
-    "client-2", "cluster-peer-2", "cluster-peer-3", "consensus-1", "consensus-2", "consensus-3",
+    "client-2", "cluster-peer-2", "cluster-peer-3", "consensus-1", "consensus-2",
     "servers-2", "servers-3", "servers-4", "servers-5", "state-machines-1", "state-machines-2",
 )  # fmt: skip
 """The programs that need nothing else to run, by their page and their number on it."""
 TUTORIAL, FASTAPI, PYTEST = "tutorial-1", "servers-1", "state-machines-3"
 CLIENT, CLUSTER_PEER = "client-1", "cluster-peer-1"
+OPEN_JOINER = "consensus-3"
 
 
 @pytest.fixture(scope="module")
@@ -87,7 +88,8 @@ def serving(module: str, cwd: Path, variables: str = "") -> Iterator[httpx.Clien
 
 
 def test_each_program_of_the_manual_has_a_test(manual: dict[str, Program], examples: Path) -> None:
-    assert {*PLAIN, TUTORIAL, FASTAPI, PYTEST, CLIENT, CLUSTER_PEER} == set(manual)
+    others = {TUTORIAL, FASTAPI, PYTEST, CLIENT, CLUSTER_PEER, OPEN_JOINER}
+    assert {*PLAIN, *others} == set(manual)
     assert (examples / "kv.py").read_text() == manual[TUTORIAL].code
 
 
@@ -99,6 +101,19 @@ def test_program_on_a_released_page_prints_what_the_page_shows(
 
     assert program.output
     assert program.output == run("python", program.save(tmp_path / "program.py"), cwd=tmp_path)
+
+
+def test_released_joiner_without_a_secret_is_refused_and_runs_after_the_upgrade_step(
+    manual: dict[str, Program], tmp_path: Path
+) -> None:
+    program = manual[OPEN_JOINER]
+    file = program.save(tmp_path / "program.py")
+    with pytest.raises(AssertionError, match="Give all hosts a secret"):
+        run("python", file, cwd=tmp_path)
+
+    file.write_text(program.code.replace(", ANY_PORT)", ', ANY_PORT, secret="5e" * 32)'))
+
+    assert program.output == run("python", file, cwd=tmp_path)
 
 
 def test_tests_on_a_released_page_pass(manual: dict[str, Program], tmp_path: Path) -> None:

@@ -617,10 +617,12 @@ async def test_first_pinset_of_a_release_is_in_the_folder_and_reaches_a_new_memb
     data_since_0_8: Path, tmp_path: Path
 ) -> None:
     folder, names = data_since_0_8 / "founded", _expected(data_since_0_8, "founded")
+    secret = "5e" * 32
 
     async with (
-        Consensus.open([], open_host(folder / "key", ANY_PORT), folder / "raft") as founder,
-        open_host(tmp_path / "key", ANY_PORT) as host,
+        open_host(folder / "key", ANY_PORT, secret=secret) as first_host,
+        Consensus.open([], first_host, folder / "raft") as founder,
+        open_host(tmp_path / "key", ANY_PORT, secret=secret) as host,
         Consensus.open(None, host, tmp_path / "raft") as new,
     ):
         await founder.ready()

@@ -74,6 +74,8 @@ class World:
         database: Path | None = None,
         member_file: MemberFile | None = None,
         state: PinState | None = None,
+        *,
+        has_secret: bool = True,
         **knobs: object,
     ) -> AsyncIterator[Consensus]:
         """Run ``peer``; ``first`` are the first voters if its disk is empty, None to wait."""
@@ -89,6 +91,7 @@ class World:
             sync_inline=True,
             database=database,
             member_file=member_file,
+            has_secret=has_secret,
         ) as consensus:
             host = self.swarm.host(peer)
             consensus.set_client(RpcClient(host))

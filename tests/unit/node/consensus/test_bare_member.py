@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -39,7 +39,7 @@ from pinstate.pin import Pin, PinType
 from pinstate.pin_msgpack import decode_pin, encode_pin
 from raft_over_libp2p.host.host import PeerSwarm, open_swarm
 from tests.support.raft.stock_peers import stock_host
-from tests.unit.node.swarm.swarms import ANY, FAST, two_swarms
+from tests.unit.node.swarm.swarms import ANY, FAST, trusting, two_swarms
 
 PIN = Pin.of(raw_sha256_cid(b"a"), name="a", timestamp=10**18, metadata={"k": "v"})
 ROOT = Pin.of(raw_sha256_cid(b"root")).replace(type=PinType.META)
@@ -173,14 +173,26 @@ async def test_bare_member_serves_every_method_and_only_open_ones_to_strangers(p
 
 
 @pytest.mark.slow
-async def test_waiting_bare_member_connects_to_the_leader_that_it_is_told(pair: Pair) -> None:
-    async with open_swarm(Identity.generate(), None, [ANY]) as leader, pair.open(is_trusted=False):
+@pytest.mark.parametrize("secret", [None, ClusterSecret(bytes(32))])
+@pytest.mark.parametrize("is_trusted", [False, True])
+async def test_waiting_bare_member_connects_to_the_leader_that_it_is_told_except_by_anybody(
+    tmp_path: Path, secret: ClusterSecret | None, *, is_trusted: bool
+) -> None:
+    async with (
+        open_swarm(Identity.generate(), secret, [ANY]) as served,
+        open_swarm(Identity.generate(), secret, [ANY]) as calling,
+        open_swarm(Identity.generate(), secret, [ANY]) as leader,
+    ):
+        config = trusting((calling if is_trusted else leader).peer_id)
         line = f"{leader.listen_addrs[0]}/p2p/{leader.peer_id}"
-        described = PeerDescription(id=str(leader.peer_id), addresses=(line,))
+        described = encode_description(PeerDescription(id=str(leader.peer_id), addresses=(line,)))
+        obeys = is_trusted or secret is not None
 
-        await pair.call(methods.CONNECT_TO, encode_description(described))
+        async with Consensus.open(None, served.host, tmp_path / "raft", config=config):
+            with nullcontext() if obeys else pytest.raises(RemoteError):
+                await Pair(served, calling, tmp_path).call(methods.CONNECT_TO, described)
 
-        assert pair.served.dialler.is_connected(leader.host.get_id())
+            assert obeys == served.dialler.is_connected(leader.host.get_id())
 
 
 @pytest.mark.slow
@@ -273,8 +285,9 @@ async def test_member_on_a_stock_host_with_gossipsub_gets_commits(
         if is_connected_first:  # Then identify names neither Raft nor the RPC.
             await plain.connect(PeerInfo(gossiping.get_id(), [address]))
         leader = await enter(Consensus.open([], plain, tmp_path / "leader", config=FAST))
+        config = trusting(leader.peer_id)
         new = await enter(
-            Consensus.open(None, gossiping, tmp_path / "new", config=FAST, serves_rpc=serves_rpc)
+            Consensus.open(None, gossiping, tmp_path / "new", config=config, serves_rpc=serves_rpc)
         )
 
         await leader.log_add_peer(f"{address}/p2p/{new.peer_id}", timeout_s=20)
@@ -285,7 +298,8 @@ async def test_member_on_a_stock_host_with_gossipsub_gets_commits(
 
 
 async def test_bare_follower_forwards_a_change_of_members_without_set_client(pair: Pair) -> None:
-    other = Consensus.open(None, pair.calling.host, pair.folder / "other", config=FAST)
+    config = trusting(pair.served.peer_id)
+    other = Consensus.open(None, pair.calling.host, pair.folder / "other", config=config)
     async with pair.open(is_trusted=False, first=[]) as leader, other as follower:
         await leader.log_add_peer(f"{pair.calling.listen_addrs[0]}/p2p/{follower.peer_id}")
         await follower.ready(timeout_s=20)

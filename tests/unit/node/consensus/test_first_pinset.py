@@ -26,7 +26,8 @@ from raft_over_libp2p.gate.survivors import TERM_GAP
 from raft_over_libp2p.raft.snapshots import write_snapshot
 from raft_over_libp2p.storage.bootstrap import bootstrap_cluster
 from raft_over_libp2p.transport.host_claims import HostClaim
-from raft_over_libp2p.types import Configuration
+from raft_over_libp2p.types import Configuration, LogEntry, LogType
+from raft_over_libp2p.wire.log_entry import encode_entry
 from tests.support.node.world import FIVE_PEERS, World, a_world, pin
 
 A, B, C, D, E = FIVE_PEERS
@@ -66,7 +67,7 @@ async def test_joiner_gets_the_first_pinset_and_passes_it_on(
 
     async with a_world(THREE) as world, opened(A, [], OLD) as founder:
         assert OLD == founder.state()
-        async with opened(B, None, named("of the joiner")) as second, opened(C, None) as third:
+        async with opened(B, None) as second, opened(C, None) as third:
             await founder.log_add_peer(B)
             await second.ready(timeout_s=30)
             await founder.transfer_leadership(B)
@@ -75,6 +76,47 @@ async def test_joiner_gets_the_first_pinset_and_passes_it_on(
 
             assert 3 * [{"old 2"}] == [await names_at(each) for each in (founder, second, third)]
     assert "" == warnings_in(caplog)
+
+
+async def test_joiner_with_pins_of_its_own_is_refused_and_can_join_without_them(
+    autojump_clock,
+) -> None:
+    async with a_world(THREE) as world, world.peer(A, []) as founder:
+        with pytest.raises(ValueError, match=r"only this member would have.*log_pin"):
+            async with world.peer(B, None, state=OLD):
+                pytest.fail("the block began")
+
+        async with world.peer(B, None) as joiner:
+            await founder.log_add_peer(B)
+            await joiner.log_pin(Pin.of(pin("new").cid, name="new"))
+            assert {"new"} == await names_at(joiner)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_new_state_never_enters_a_cluster_that_was_founded_without_one(
+    autojump_clock, is_killed: bool
+) -> None:
+    async with a_world([A]) as world:
+        world.disks[A].sync_directory("/")
+        async with world.peer(A, []) as founder:
+            await founder.log_pin(Pin.of(pin("new").cid, name="new"))
+            killed = world.disks[A].crash(Random(0))  # It has no snapshot.
+        if is_killed:
+            world.disks[A] = killed
+
+        with pytest.raises(ValueError, match="only this member") if is_killed else nullcontext():
+            async with world.peer(A, [], state=OLD) as reopened:
+                assert {"new"} == await names_at(reopened)
+
+
+async def test_peer_that_names_a_running_cluster_as_founders_keeps_no_state_in_it(
+    autojump_clock,
+) -> None:
+    async with a_world(THREE) as world, world.peer(A, [A, B]) as first, world.peer(B, [A, B]):
+        await first.ready()
+        with pytest.raises(LocalProtocolError, match="founded with different states"):
+            async with world.peer(C, [A, B], state=OLD):
+                await trio.sleep(30)
 
 
 async def test_state_at_a_reopening_changes_nothing(autojump_clock, caplog) -> None:
@@ -327,18 +369,23 @@ async def test_founder_that_cannot_be_compared_causes_a_warning(
     assert f"{B} runs Go or an earlier release" in warnings_in(caplog)
 
 
-async def test_cluster_that_release_0_7_founded_with_a_state_goes_on(
-    autojump_clock, caplog
-) -> None:
+async def test_cluster_that_release_0_7_founded_with_a_state_goes_on(autojump_clock) -> None:
+    """That release stored the state only in later snapshots, so the log lacks its pins."""
     first = Configuration.of_voters(*(ServerID(str(peer)) for peer in THREE))
     async with a_world(FIVE_PEERS) as world, AsyncExitStack() as stack:
-        for peer in (A, B):
+        for peer in THREE:
             with DataFolder.open("/peer/raft", ServerID(str(peer)), fs=world.disks[peer]) as folder:
                 bootstrap_cluster(folder, first)
-        for peer, founders in ((A, THREE), (B, THREE), (C, THREE), (D, None)):
-            await stack.enter_async_context(world.peer(peer, founders, state=OLD))
-        await world.peers[A].log_add_peer(D)
-        await world.peers[D].log_unpin(pin("old 1"))
+                folder.stable.save(HardState(2))
+                encode_entry(noop := LogEntry(2, 2, LogType.NOOP, b""))
+                folder.log.write(None, [noop])
+                meta = SnapshotMeta(index=2, term=2, configuration=first, configuration_index=1)
+                write_snapshot(folder.snapshots, meta, OLD.snapshot_chunks(), 0)
+            member = await stack.enter_async_context(world.peer(peer, THREE, state=OLD))
+        await member.log_unpin(pin("old 1"))
+        for each in member.state():  # The upgrade step.
+            await member.log_pin(each)
+        await stack.enter_async_context(world.peer(D, None))
+        await member.log_add_peer(D)
 
         assert 4 * [{"old 2"}] == [await names_at(each) for each in world.peers.values()]
-    assert "the state that was passed to open stays on this peer" in warnings_in(caplog)

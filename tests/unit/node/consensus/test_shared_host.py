@@ -7,11 +7,12 @@ import pytest
 import trio
 
 from keys import Identity
-from node import Consensus, RpcClient
+from node import Consensus, ConsensusConfig, RpcClient
 from pinstate import Pin, raw_sha256_cid
 from raft_over_libp2p import DataFolder, LocalProtocolError, Raft
 from raft_over_libp2p.replicated import Add, Counters
 from tests.support.raft.hosts import address_of, closes_sockets, id_of, running_host  # noqa: F401
+from tests.unit.node.swarm.swarms import trusting
 
 pytestmark = pytest.mark.slow
 
@@ -20,9 +21,10 @@ PIN = Pin.of(raw_sha256_cid(b"content"))
 on_both_hosts = pytest.mark.parametrize("kind", ["own", "tls"])
 
 
-def pinset(host, folder: Path, others: str = "none"):
+def pinset(host, folder: Path, others: str = "none", leader: str = ABSENT.removeprefix("/p2p/")):
     founders = {"none": [], "has": [address_of(host), ABSENT], "awaits": None}[others]
-    return Consensus.open(founders, host, folder)
+    config = trusting(leader, config=ConsensusConfig()) if founders is None else None
+    return Consensus.open(founders, host, folder, config=config)
 
 
 def counters(host, folder: Path, others: str = "none"):
@@ -108,7 +110,7 @@ async def test_server_that_remains_takes_members_and_their_calls(
         host, other = await start(running_host(kind)), await start(running_host(kind))
         both = [await start(pinset(host, tmp_path / name)) for name in "ab"]
         await both.pop(closed).shutdown()
-        [remaining], new = both, await start(pinset(other, tmp_path / "new", "awaits"))
+        [remaining], new = both, await start(pinset(other, tmp_path / "new", "awaits", id_of(host)))
 
         await remaining.log_add_peer(address_of(other))
         with pytest.raises(LocalProtocolError):

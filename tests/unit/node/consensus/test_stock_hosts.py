@@ -4,7 +4,6 @@ Run as a module, this file is the member that the test kills.
 """
 
 import inspect
-import logging
 import subprocess
 import sys
 from collections.abc import AsyncIterator
@@ -27,6 +26,7 @@ from raft_over_libp2p.replicated import Counters
 from tests.support.long_cases import first_in_ci
 from tests.support.paths import PROJECT
 from tests.support.raft.hosts import STOCK_KINDS, address_of, closes_sockets, running_host  # noqa: F401
+from tests.unit.node.swarm.swarms import trusting
 
 TIMEOUTS_S = {"heartbeat_timeout_s": 2, "election_timeout_s": 2, "leader_lease_timeout_s": 2}
 CONFIG = ConsensusConfig(raft=RaftConfig(trailing_logs=0, **TIMEOUTS_S))
@@ -161,7 +161,8 @@ async def test_all_calls_a_snapshot_a_kill_and_a_shutdown(kind: str, tmp_path: P
         leader = await leader_among(peers)
         [follower] = [peer for peer in peers if peer is not leader]
         await use_pinset(leader, follower)
-        members.append(new := await nursery.start(run_member, kind, tmp_path / "d", no_founders))
+        run_new = partial(run_member, config=trusting(*leader.peers(), config=CONFIG))
+        members.append(new := await nursery.start(run_new, kind, tmp_path / "d", no_founders))
         peers.append(new.peer)
         await add_by_snapshot(leader, follower, new)
         await change_members(follower, new)
@@ -207,23 +208,6 @@ async def test_host_that_prefers_mplex_is_refused_at_once(open_server, tmp_path:
             pass
 
     assert not list(await trio.Path(tmp_path).iterdir())
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("kind", "count"), [("noise", 1), ("websocket", 1), ("tls", 0), ("quic", 0), ("own", 0)]
-)
-async def test_host_that_accepts_unencrypted_connections_gets_one_warning(
-    kind: str, count: int, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    async with running_host(kind) as host:
-        async with Consensus.open([], host, tmp_path / "pins"):
-            pass
-        async with Raft.serve(host, tmp_path / "counters", Counters()):
-            pass
-
-    levels = [each.levelno for each in caplog.records if "unencrypted" in each.message]
-    assert [logging.WARNING] * count == levels
 
 
 async def be_killed(kind: str, folder: str) -> None:

@@ -85,7 +85,7 @@ async def next_of(changes: object) -> object:
 
 @asynccontextmanager
 async def opened(form: type, folder: Path, name: str, founders: list | None, *state):
-    host = open_host(folder / f"{name}.key", ANY_PORT)
+    host = open_host(folder / f"{name}.key", ANY_PORT, secret="5e" * 32)
     opening = form.open(founders, host, folder / name, *state, config=CONFIG)
     async with AsyncExitStack() as stack:
         if form is BlockingConsensus:

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 
 from multiaddr import Multiaddr
 
@@ -14,6 +15,11 @@ ANY = Multiaddr("/ip4/127.0.0.1/tcp/0")
 FAST = ConsensusConfig(
     raft=RaftConfig(heartbeat_timeout_s=0.3, election_timeout_s=0.3, leader_lease_timeout_s=0.3)
 )
+
+
+def trusting(*peers: object, config: ConsensusConfig = FAST) -> ConsensusConfig:
+    """Return ``config`` for a peer without a secret that waits until one of ``peers`` adds it."""
+    return replace(config, raft=replace(config.raft, trusted_peers=peers))
 
 
 @asynccontextmanager

@@ -11,7 +11,7 @@ from multiaddr import Multiaddr
 from node.consensus import Consensus
 from node.swarm.plain_host import PlainHost
 from raft_over_libp2p.host.errors import DialFailed
-from tests.unit.node.swarm.swarms import FAST, two_swarms
+from tests.unit.node.swarm.swarms import FAST, trusting, two_swarms
 
 
 @pytest.mark.slow
@@ -23,7 +23,7 @@ async def test_a_peer_added_by_multiaddr_is_reached_and_both_store_its_address(
             Consensus.open([], one.host, tmp_path / "one", config=FAST)
         )
         newcomer = await stack.enter_async_context(
-            Consensus.open(None, two.host, tmp_path / "two", config=FAST)
+            Consensus.open(None, two.host, tmp_path / "two", config=trusting(one.peer_id))
         )
         await founder.ready(timeout_s=20)
         line = f"{two.listen_addrs[0]}/p2p/{two.peer_id}"

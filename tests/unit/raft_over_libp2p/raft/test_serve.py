@@ -10,7 +10,17 @@ import trio
 from libp2p.abc import IHost
 
 from keys import Identity
-from raft_over_libp2p import ClusterExists, NoLeader, Raft, RaftConfig
+from raft_over_libp2p import (
+    ClusterExists,
+    Configuration,
+    DataFolder,
+    DecodingFSM,
+    LocalProtocolError,
+    NoLeader,
+    Raft,
+    RaftConfig,
+    recover_cluster,
+)
 from raft_over_libp2p.host import open_host
 from raft_over_libp2p.replicated import Add, Counters
 
@@ -139,15 +149,32 @@ async def test_server_without_a_secret_accepts_only_founders_and_members_as_lead
         assert (None if trusts_all else {raft.server_id}) == raft._driver.config.trusted_peers
 
 
-async def test_cluster_of_one_that_is_started_with_other_founders_warns(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("names_itself", [True, False])
+async def test_cluster_of_one_that_is_started_with_other_founders_is_refused(
+    tmp_path: Path, *, names_itself: bool
 ) -> None:
     async with hosts(tmp_path, 2, founders=1) as all_:
-        for founders in (all_.founders, all_.addresses):
-            async with all_.serve(0, founders):
-                pass
+        async with all_.serve(0) as alone:
+            await alone.propose(Add("n"), timeout_s=30)
 
-    assert 1 == caplog.text.count("contains a cluster of one")
+        with pytest.raises(LocalProtocolError, match=r"cluster of one.*add them with join"):
+            async with all_.serve(0, all_.addresses[0 if names_itself else 1 :]):
+                pytest.fail("the block began")
+
+        async with all_.serve(0) as alone:
+            assert 2 == await alone.propose(Add("n"), timeout_s=30)
+
+
+async def test_sole_survivor_of_a_recovery_starts_with_its_old_founders(tmp_path: Path) -> None:
+    async with hosts(tmp_path, 2, founders=2) as all_:
+        async with all_.serve(0) as a, all_.serve(1):
+            await a.propose(Add("n"), timeout_s=30)
+        with DataFolder.open(tmp_path / "0" / "raft", a.server_id) as folder:
+            recover_cluster(folder, DecodingFSM(Counters()), Configuration.of_voters(a.server_id))
+
+        for count in (2, 3):
+            async with all_.serve(0) as survivor:
+                assert count == await survivor.propose(Add("n"), timeout_s=30)
 
 
 async def test_restarted_founder_begins_its_block_although_another_founder_hangs(
