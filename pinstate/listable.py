@@ -3,16 +3,11 @@
 Pins that are stored or committed already are not checked, because all members must have the same pinset.
 """
 
-from typing import Final
-
 from pinstate.errors import UnstorablePin
 from pinstate.multiaddr_check import PEER_ID_PREFIXES
-from pinstate.pin import LAST_TIME_UNIX_S, NANOSECONDS_PER_S, ZERO_TIME_UNIX_S, Pin
+from pinstate.pin import Pin
+from pinstate.pin_fields import listed_time
 from pinstate.pin_protobuf import encode_pin
-
-LAST_LISTED_NS: Final = (LAST_TIME_UNIX_S - 24 * 3600) * NANOSECONDS_PER_S
-"""9999-12-30T23:59:59Z. Go lists a time in its local zone, and fails if the year is 10000 there."""
-_ZERO_TIME_NS: Final = ZERO_TIME_UNIX_S * NANOSECONDS_PER_S
 
 
 def listable(pin: Pin) -> Pin:
@@ -31,7 +26,7 @@ def listable(pin: Pin) -> Pin:
         raise UnstorablePin(
             f"pin {pin.cid_text} has an allocation that is no peer ID (a SHA2-256 or identity multihash)"
         )
-    timestamp, expire_at = _listed_time(pin.timestamp), _listed_time(pin.expire_at)
+    timestamp, expire_at = listed_time(pin.timestamp), listed_time(pin.expire_at)
     if timestamp == pin.timestamp and expire_at == pin.expire_at:
         return pin
     return pin.replace(timestamp=timestamp, expire_at=expire_at)
@@ -46,10 +41,3 @@ def without_false_holders(pin: Pin, stored: Pin) -> Pin:
 
 def _is_peer_id(multihash: bytes) -> bool:
     return bytes(multihash).startswith(PEER_ID_PREFIXES)
-
-
-def _listed_time(time_ns: int | None) -> int | None:
-    if time_ns is None or _ZERO_TIME_NS <= time_ns <= LAST_LISTED_NS:
-        return time_ns
-    # The zero time itself would mean "never".
-    return LAST_LISTED_NS if time_ns > 0 else _ZERO_TIME_NS + NANOSECONDS_PER_S

@@ -15,7 +15,7 @@ from pinstate.pin_fields import NANOSECONDS_PER_S as NANOSECONDS_PER_S  # noqa: 
 from pinstate.pin_fields import ZERO_TIME_UNIX_S as ZERO_TIME_UNIX_S  # noqa: PLC0414 - a released name
 from pinstate.pin_fields import PinMode as PinMode  # noqa: PLC0414 - a released name
 from pinstate.pin_fields import PinType as PinType  # noqa: PLC0414 - a released name
-from pinstate.pin_fields import json_of_pin
+from pinstate.pin_fields import json_of_pin, listed_time
 from pinstate.pin_fields import valid_text as valid_text  # noqa: PLC0414 - a released name
 
 DEPTH_OF_MODE: Final = {PinMode.RECURSIVE: -1, PinMode.DIRECT: 0}
@@ -83,25 +83,33 @@ class Pin(Struct, frozen=True, kw_only=True, gc=False):
         ``expire_at`` is a ``timedelta`` from now, a ``datetime`` with a time zone, or an integer in
         **nanoseconds** since 1970 UTC. The pin has a ``timestamp`` only if you give one, in that unit.
 
+        The pin equals the one that the pinset holds after a commit, so its times have whole seconds.
+
         Raises:
             InvalidCid: ``cid`` is not one whole CID.
-            TypeError, ValueError: an allocation is no peer ID, or ``expire_at`` has no time zone.
+            TypeError, ValueError: an allocation is no peer ID, a factor needs more than 32 bits, or
+                ``expire_at`` has no time zone or is plainly not in nanoseconds.
 
         """
         cid = cid_bytes(cid)
         check_cid_bytes(cid)
+        expire_at = _time_ns(expire_at)
+        check_expiry_unit(expire_at)
+        if abs(replication_factor_min) > _MAX_FACTOR or abs(replication_factor_max) > _MAX_FACTOR:
+            raise ValueError(f"a replication factor is at most {_MAX_FACTOR}; -1 means all peers")
         return Pin(
             cid=cid,
             type=PinType.DATA,
             allocations=tuple(map(_multihash_of, allocations)),
             max_depth=DEPTH_OF_MODE[PinMode(mode)],
-            timestamp=timestamp,
+            timestamp=_stored_time(timestamp),
             replication_factor_min=replication_factor_min,
             replication_factor_max=replication_factor_max,
             name=name,
             mode=mode,
-            expire_at=_time_ns(expire_at),
-            metadata=metadata,
+            expire_at=_stored_time(expire_at),
+            metadata=metadata or None,
+            origins=(),
         )
 
     def replace(self, **changes: Any) -> Pin:  # noqa: ANN401 - each field has its own type
@@ -189,6 +197,8 @@ _TYPE_OF_FIELD: Final[dict[str, type | UnionType]] = {
 }
 _LIBP2P_KEY_PREFIX: Final = b"\x01\x72"
 _YEAR_1970: Final = datetime.fromtimestamp(0, UTC)
+_MAX_FACTOR: Final = 2**31 - 1
+"""Go stores a factor in 32 bits."""
 _MIN_EXPIRY_NS: Final = 10**17
 """March 1973. In microseconds, this number means the year 5138."""
 
@@ -209,11 +219,19 @@ def check_field_types(pin: Pin) -> None:
 
 def check_expiry_unit(expire_at: int | None) -> None:
     """Raise ValueError if ``expire_at`` is plainly in seconds, milliseconds or microseconds."""
-    if expire_at and 0 < expire_at < _MIN_EXPIRY_NS:
+    if isinstance(expire_at, int | float) and 0 < expire_at < _MIN_EXPIRY_NS:
         raise ValueError(
             f"expire_at counts nanoseconds since 1970, so {expire_at} is long past, and the pin would "
             "be removed at once. Give Pin.of a timedelta or a datetime"
         )
+
+
+def _stored_time(time_ns: int | None) -> int | None:
+    """Return the time as the pinset holds it: in whole seconds, and None for Go's two forms of no time."""
+    if not isinstance(time_ns, int):  # A commit refuses a wrong type.
+        return time_ns
+    seconds = (listed_time(time_ns) or 0) // NANOSECONDS_PER_S
+    return None if seconds in {0, ZERO_TIME_UNIX_S} else seconds * NANOSECONDS_PER_S
 
 
 def _time_ns(expiry: timedelta | datetime | int | None) -> int | None:

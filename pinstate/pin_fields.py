@@ -15,6 +15,9 @@ ZERO_TIME_UNIX_S: Final = -62_135_596_800
 """0001-01-01T00:00:00Z, Go's zero ``time.Time``. A pin has None for it."""
 LAST_TIME_UNIX_S: Final = 253_402_300_799
 """9999-12-31T23:59:59Z, the last second that RFC 3339 can express in UTC."""
+LAST_LISTED_NS: Final = (LAST_TIME_UNIX_S - 24 * 3600) * NANOSECONDS_PER_S
+"""9999-12-30T23:59:59Z. Go lists a time in its local zone, and fails if the year is 10000 there."""
+_ZERO_TIME_NS: Final = ZERO_TIME_UNIX_S * NANOSECONDS_PER_S
 
 
 class PinType(IntEnum):
@@ -50,6 +53,14 @@ ZERO_TIME: Final = "0001-01-01T00:00:00Z"
 def valid_text(text: str) -> str:
     """Replace the bytes in a pin's text that are not UTF-8 by U+FFFD, as Go's JSON encoder does."""
     return text.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
+
+
+def listed_time(time_ns: int | None) -> int | None:
+    """Return the nearest time that Go can list."""
+    if time_ns is None or _ZERO_TIME_NS <= time_ns <= LAST_LISTED_NS:
+        return time_ns
+    # The zero time itself would mean "never".
+    return LAST_LISTED_NS if time_ns > 0 else _ZERO_TIME_NS + NANOSECONDS_PER_S
 
 
 def json_of_pin(pin: Any) -> dict[str, Any]:  # noqa: ANN401 - the module of Pin imports this one

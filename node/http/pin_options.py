@@ -27,9 +27,9 @@ from node.config.settings import ReplicationFactors
 from node.config.values import FALSE_TEXTS, TRUE_TEXTS
 from node.http.api_error import APIError, bad_request
 from pinstate.cid import parse_cid
-from pinstate.listable import LAST_LISTED_NS
 from pinstate.origins import parse_origin
 from pinstate.pin import DEPTH_OF_MODE, NANOSECONDS_PER_S, Pin, PinMode, PinType
+from pinstate.pin_fields import LAST_LISTED_NS
 from pinstate.pin_json import parse_time, pin_from_json, pin_to_json, time_text
 
 STORED_OPTIONS: Final = (

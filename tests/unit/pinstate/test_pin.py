@@ -41,17 +41,31 @@ def test_replace_derives_nothing_from_both_fields_or_from_others(changes) -> Non
 
 @pytest.mark.parametrize("make", [lambda **given: Pin.of(CID, **given), Pin.of(CID).replace])
 def test_expiry_is_a_duration_a_date_or_nanoseconds(make) -> None:
-    in_paris = datetime(2100, 1, 1, 1, 0, 0, 1, tzinfo=timezone(timedelta(hours=1)))
-    began_ns, day_ns = time.time_ns() - 1000, 86400 * 10**9
+    in_paris = datetime(2100, 1, 1, 1, 0, 1, tzinfo=timezone(timedelta(hours=1)))
+    began_ns, day_ns = time.time_ns() - 10**9, 86400 * 10**9
 
     # The pin's timestamp is no base for the duration: an old one would make the pin expire at once.
     in_a_day = make(expire_at=timedelta(days=1), timestamp=1).expire_at
 
     assert began_ns + day_ns <= in_a_day <= time.time_ns() + day_ns + 1000
-    assert 4_102_444_800_000_001_000 == make(expire_at=in_paris).expire_at
-    assert [12, None] == [make(expire_at=given).expire_at for given in (12, None)]
+    assert 4_102_444_801 * 10**9 == make(expire_at=in_paris).expire_at
+    assert [10**18, None] == [make(expire_at=given).expire_at for given in (10**18, None)]
     with pytest.raises(ValueError, match="time zone"):
         make(expire_at=datetime.now(UTC).replace(tzinfo=None))
+
+
+@pytest.mark.parametrize(
+    "expiry", [1, 86400, 1_800_000_000, 1_800_000_000.5, 4 * 10**12, 4 * 10**15, 86400 * 10**9]
+)
+def test_expiry_that_is_plainly_not_in_nanoseconds_since_1970_is_refused(expiry) -> None:
+    with pytest.raises(ValueError, match=r"nanoseconds.*timedelta"):
+        Pin.of(CID, expire_at=expiry)
+
+
+@pytest.mark.parametrize("field", ["replication_factor_min", "replication_factor_max"])
+def test_factor_that_the_pinset_would_truncate_is_refused(field) -> None:
+    with pytest.raises(ValueError, match="at most 2147483647"):
+        Pin.of(CID, **{field: 2**31})
 
 
 def test_error_among_the_pins_of_a_new_state_is_not_swallowed(monkeypatch) -> None:

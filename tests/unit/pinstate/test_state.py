@@ -34,7 +34,7 @@ def test_state_has_a_pin_after_its_pin_operation() -> None:
     state = PinState().apply([LogOp.pin(A)])
     assert (True, A, 1) == (
         A.cid in state,
-        (state.get(A.cid) or B).replace(origins=None),
+        state.get(A.cid),
         len(state),
     )
 

@@ -40,11 +40,10 @@ def request(name, expire_s=0, factors=(1, 1), **options) -> Pin:
     return Pin.of(
         CID,
         name=name,
-        expire_at=expire_s * S or None,
         replication_factor_min=least,
         replication_factor_max=most,
         **options,
-    )
+    ).replace(expire_at=expire_s * S or None)
 
 
 def write(pin, stored, now_s, listed=None, amend=lambda pin, _: pin) -> Pin:

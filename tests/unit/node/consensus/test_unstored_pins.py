@@ -68,22 +68,47 @@ async def test_unstored_pins_are_committed_with_one_warning_a_minute(
     assert [pin("a").cid_text, pin("d").cid_text] == [text.split()[0] for text in warned]
 
 
-async def test_pin_that_has_expired_is_committed_with_a_warning_about_the_unit(
+async def test_pin_that_has_expired_is_committed_with_a_warning(
     autojump_clock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    in_seconds, soon = int(time.time()) + 86400, timedelta(days=1)
+    past, soon = 10**18, timedelta(days=1)
     first, second, third = (EVERYWHERE.replace(cid=pin(name).cid) for name in "abc")
     async with a_world() as world, world.peer(PEERS[0], []) as member:
         for expiry in (None, 0, soon):
             await member.log_pin(EVERYWHERE.replace(expire_at=expiry))
-        await member.log_pin(first.replace(expire_at=in_seconds))
-        await member.log_pin(second.replace(expire_at=in_seconds))
+        await member.log_pin(first.replace(expire_at=past))
+        await member.log_pin(second.replace(expire_at=past))
         await trio.sleep(WARN_EVERY_S)
         expired = member.state().get(second)
         await member.log_if_unchanged([(expired, expired.replace(name="only renamed"))])
-        await member.log_if_unchanged([(None, third.replace(expire_at=in_seconds))])
+        await member.log_if_unchanged([(None, third.replace(expire_at=past))])
 
         assert 4 == len(member.state())
     warned = [r.getMessage() for r in caplog.records if r.name.endswith("unstored_pins")]
     assert [first.cid_text, third.cid_text] == [text.split()[0] for text in warned]
-    assert all("1970-01-01" in text and "nanoseconds" in text for text in warned)
+    assert all("2001-09-09" in text for text in warned)
+
+
+@pytest.mark.parametrize("per_s", [1, 10**3, 10**6])
+async def test_expiry_in_a_wrong_unit_is_refused_and_the_pin_stays(autojump_clock, per_s) -> None:
+    mistake = EVERYWHERE.replace(expire_at=(int(time.time()) + 86400) * per_s)
+    async with a_world() as world, world.peer(PEERS[0], []) as member:
+        await member.log_pin(EVERYWHERE)
+        with pytest.raises(ValueError, match="nanoseconds"):
+            await member.log_pin(mistake)
+        with pytest.raises(ValueError, match="nanoseconds"):
+            await member.log_if_unchanged(
+                [(None, TWICE.replace(cid=pin("a").cid)), (EVERYWHERE, mistake)]
+            )
+
+        assert [EVERYWHERE] == list(member.state())
+
+
+async def test_forwarded_pin_of_1970_is_applied_and_can_be_changed(autojump_clock) -> None:
+    """A Go peer may forward it, and all members must have the same pinset."""
+    old = EVERYWHERE.replace(expire_at=10**9)
+    async with a_world() as world, world.peer(PEERS[0], []) as member:
+        await member.ready(timeout_s=30)
+        await member.log_pin(old, forwarded_by=PEERS[1])
+
+        assert [True] == await member.log_if_unchanged([(old, old.replace(name="new"))])

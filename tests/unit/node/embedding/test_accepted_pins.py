@@ -14,10 +14,10 @@ from node.cli.main import main
 from pinstate import Pin, cid_text, parse_cid, raw_sha256_cid
 from pinstate.cid import identity_multiaddr_cid
 from pinstate.errors import UnstorablePin
-from pinstate.listable import LAST_LISTED_NS
 from pinstate.log_op import LogOp, OpCodec
 from pinstate.origins import parse_origin
 from pinstate.pin import PinType
+from pinstate.pin_fields import LAST_LISTED_NS
 from pinstate.pin_json import pin_to_json
 from tests.support.long_cases import first_in_ci
 from tests.support.node.embedded_peers import ANY_PORT, local
@@ -183,7 +183,7 @@ def test_an_expiry_before_the_year_1_is_not_listed_as_never(seconds):
 
 
 async def test_stored_pin_that_go_cannot_list_is_corrected_by_a_merge_and_is_removable(tmp_path):
-    pin = Pin.of(raw_sha256_cid(b"old"), expire_at=253_402_300_799 * 10**9)
+    pin = Pin.of(raw_sha256_cid(b"old")).replace(expire_at=253_402_300_799 * 10**9)
     line = pin.to_json() | {"allocations": [cid_text(b"\x01\x72" + FALSE_HOLDER)], "is_exact": True}
     pin = pin.replace(allocations=(FALSE_HOLDER,))
     async with (
@@ -209,7 +209,7 @@ async def test_stored_pin_that_go_cannot_list_is_corrected_by_a_merge_and_is_rem
 @pytest.mark.parametrize("fields", [{"timestamp": 10**21}, {"allocations": [FALSE_HOLDER]}])
 def test_leader_refuses_a_forwarded_entry_that_go_cannot_list(fields):
     with pytest.raises(UnstorablePin):
-        OpCodec().check(LogOp.pin(Pin.of(raw_sha256_cid(b""), **fields)).encode())
+        OpCodec().check(LogOp.pin(Pin.of(raw_sha256_cid(b"")).replace(**fields)).encode())
 
 
 async def test_command_client_and_embedded_peer_remove_a_rootless_shard_by_force(tmp_path, capfd):

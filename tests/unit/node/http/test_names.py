@@ -38,7 +38,9 @@ def named(*names: tuple[str, int], cid: bytes = CID) -> Pin:
     """Return a pin whose names, each with its expiry, were written at the seconds 1, 2 and so on."""
     pin = None
     for date_s, (text, expire_s) in enumerate(names, 1):
-        request = Pin.of(cid, name=text, timestamp=date_s * S, expire_at=expire_s * S or None)
+        request = Pin.of(cid, name=text, timestamp=date_s * S).replace(
+            expire_at=expire_s * S or None
+        )
         pin = merged(request, pin, date_s * S, 0)
     return pin
 

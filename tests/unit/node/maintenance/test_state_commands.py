@@ -108,7 +108,7 @@ def test_import_keeps_every_field_of_an_export(peer: StoppedPeer) -> None:
     pins = [
         pin("長" * 2000, metadata={"a": "b\n"}, timestamp=1600 * NANOSECONDS_PER_S, **held),
         pin("direct", mode=PinMode.DIRECT).replace(pin_update=pin("old").cid),
-        pin("expired", expire_at=NANOSECONDS_PER_S),
+        pin("expired").replace(expire_at=NANOSECONDS_PER_S),
         pin("shard", **held).replace(type=PinType.SHARD, max_depth=1, shard_size=5),
         pin("root", **held).replace(type=PinType.META, allocations=(), reference=pin("dag").cid),
     ]

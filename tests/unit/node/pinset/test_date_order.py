@@ -24,7 +24,9 @@ def pinset(tmp_path):
 
 def add(pinset, versions) -> list[Pin]:
     pins = [
-        Pin.of(raw_sha256_cid(b"%d %d" % (number, date_s)), name=name, timestamp=date_s * 10**9)
+        Pin.of(raw_sha256_cid(b"%d %d" % (number, date_s)), name=name).replace(
+            timestamp=date_s * 10**9
+        )
         for number, (name, date_s) in enumerate(versions)
     ]
     pinset.apply(*map(LogOp.pin, pins))

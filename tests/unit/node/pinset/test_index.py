@@ -86,7 +86,7 @@ async def test_created_follows_the_log_in_any_batches(tmp_path, monkeypatch, bat
     a, b, c, d, e = CIDS[:5]
     with closing(Pinset(tmp_path)) as pinset:
         for op in (
-            LogOp.pin(Pin.of(a, timestamp=START + 500_000_000)),
+            LogOp.pin(Pin.of(a).replace(timestamp=START + 500_000_000)),
             LogOp.pin(Pin.of(b, timestamp=START)),
             LogOp.pin(Pin.of(c, timestamp=time.time_ns() + 10**17)),  # from a wrong clock
             LogOp.pin(Pin.of(d, timestamp=START)),

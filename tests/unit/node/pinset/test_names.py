@@ -27,7 +27,9 @@ MANY_NAMES = 1000
 def with_names(cid: bytes, *names: tuple[str, int, int]) -> Pin:
     pin = None
     for text, date_s, expire_s in names:
-        request = Pin.of(cid, name=text, timestamp=date_s * S, expire_at=expire_s * S or None)
+        request = Pin.of(cid, name=text, timestamp=date_s * S).replace(
+            expire_at=expire_s * S or None
+        )
         pin = merged(request, pin, date_s * S, 0)
     return pin
 

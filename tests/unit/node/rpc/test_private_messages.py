@@ -95,7 +95,7 @@ MESSAGES = [
     (ALLOCATES, "argument", MEMBER.multihash),
     (ALLOCATES, "reply", 1),
     (PINSET, "argument", 300),
-    (PINSET, "reply", Pin.of(ROOT, name="a")),
+    (PINSET, "reply", Pin.of(ROOT, name="a").replace(origins=None)),
     (NON_VOTERS, "reply", Standing(["a"], "c", is_in_sync=True)),
     (LOG_CHANGES, "argument", [(b"digest", b"entry")]),
     (LOG_CHANGES, "reply", [True, False]),

@@ -67,7 +67,7 @@ async def test_follower_expires_moves_and_replaces_nothing(
     autojump_clock, is_follower: bool
 ) -> None:
     member = Member()
-    expiring = Pin.of(raw_sha256_cid(b"1"), expire_at=100 * NANOSECONDS_PER_S)
+    expiring = Pin.of(raw_sha256_cid(b"1")).replace(expire_at=100 * NANOSECONDS_PER_S)
     replaced = marked(Pin.of(raw_sha256_cid(b"2")), raw_sha256_cid(b"removed"))
     factors = {"replication_factor_min": 1, "replication_factor_max": 1}
     orphan = Pin.of(raw_sha256_cid(b"3"), allocations=[b"\x00\x01x"], **factors)

@@ -229,7 +229,7 @@ async def test_pins_expire_while_those_of_a_lost_member_are_moved(
     expiring, *ours = nearest_to(OWN_ID)
 
     async with upkeep(
-        member, Pin.of(expiring, expire_at=EXPIRY), *(held_by(OTHER_ID, c) for c in ours)
+        member, Pin.of(expiring).replace(expire_at=EXPIRY), *(held_by(OTHER_ID, c) for c in ours)
     ):
         await trio.sleep(SYNC_S + 100)
 

@@ -33,7 +33,7 @@ from tests.unit.node.content.upkeep_rig import (
 async def test_responsible_member_removes_expired_pins(autojump_clock) -> None:
     member = Member()
     ours, theirs = nearest_to(OWN_ID), nearest_to(OTHER_ID)
-    pins = [Pin.of(cid, expire_at=EXPIRY) for cid in ours + theirs]
+    pins = [Pin.of(cid).replace(expire_at=EXPIRY) for cid in ours + theirs]
 
     async with upkeep(member, *pins, Pin.of(b"\x01\x55\x00\x00"), disable_repinning=True):
         await trio.sleep(SYNC_S + 10)
@@ -59,7 +59,7 @@ async def test_nearest_live_member_removes_expired_pins_of_a_dead_one(autojump_c
     [cid, *_] = nearest_to(OTHER_ID, OWN_ID)
     member.monitor.silent = {OTHER}
 
-    async with upkeep(member, Pin.of(cid, expire_at=EXPIRY)):
+    async with upkeep(member, Pin.of(cid).replace(expire_at=EXPIRY)):
         await trio.sleep(SYNC_S + 10)
 
     assert [cid] == member.consensus.unpinned
@@ -70,7 +70,7 @@ async def test_next_member_removes_pins_that_the_responsible_one_leaves(autojump
     member = Member()
     [second, *_], [third, *_] = nearest_to(OTHER_ID, OWN_ID), nearest_to(THIRD_ID, OTHER_ID)
 
-    async with upkeep(member, *(Pin.of(cid, expire_at=EXPIRY) for cid in (second, third))):
+    async with upkeep(member, *(Pin.of(cid).replace(expire_at=EXPIRY) for cid in (second, third))):
         await trio.sleep(2.5 * SYNC_S)
         assert not member.consensus.unpinned
         await trio.sleep(SYNC_S)
@@ -84,8 +84,8 @@ async def test_pin_stays_if_this_peer_has_not_applied_its_new_expiry_yet(autojum
     member = Member()
     [cid, *_] = nearest_to(OWN_ID)
 
-    async with upkeep(member, Pin.of(cid, expire_at=EXPIRY)):
-        member.consensus.unseen = PinState([Pin.of(cid, expire_at=100 * EXPIRY)])
+    async with upkeep(member, Pin.of(cid).replace(expire_at=EXPIRY)):
+        member.consensus.unseen = PinState([Pin.of(cid).replace(expire_at=100 * EXPIRY)])
         await trio.sleep(SYNC_S + 10)
 
     assert not member.consensus.unpinned
@@ -96,7 +96,10 @@ async def test_pin_stays_if_this_peer_has_not_applied_its_new_expiry_yet(autojum
 async def test_clock_that_is_ahead_expires_no_pin_early(autojump_clock, wrong) -> None:
     member = Member(clock_offsets_s={wrong: 2 * DAY_S})
     expired, alive, *_ = nearest_to(OWN_ID)
-    pins = Pin.of(expired, expire_at=EXPIRY), Pin.of(alive, expire_at=DAY_S * NANOSECONDS_PER_S)
+    pins = (
+        Pin.of(expired).replace(expire_at=EXPIRY),
+        Pin.of(alive).replace(expire_at=DAY_S * NANOSECONDS_PER_S),
+    )
 
     async with upkeep(member, *pins):
         await trio.sleep(SYNC_S + 10)
@@ -109,7 +112,9 @@ async def test_peer_that_lags_does_not_take_its_own_clock_for_the_majority(autoj
     member = Member(clock_offsets_s={OWN: 2 * DAY_S})
     member.consensus.early_voters = [OWN]
 
-    async with upkeep(member, *(Pin.of(c, expire_at=DAY_S * NANOSECONDS_PER_S) for c in CIDS)):
+    async with upkeep(
+        member, *(Pin.of(c).replace(expire_at=DAY_S * NANOSECONDS_PER_S) for c in CIDS)
+    ):
         await trio.sleep(SYNC_S + 10)
 
     assert not member.consensus.unpinned
@@ -120,7 +125,7 @@ async def test_nothing_expires_without_a_majority_for_the_time(autojump_clock) -
     member = Member(clock_offsets_s={OTHER: DAY_S})
     member.monitor.silent = {THIRD}
 
-    async with upkeep(member, *(Pin.of(cid, expire_at=EXPIRY) for cid in CIDS)):
+    async with upkeep(member, *(Pin.of(cid).replace(expire_at=EXPIRY) for cid in CIDS)):
         await trio.sleep(SYNC_S + 10)
 
     assert not member.consensus.unpinned
@@ -189,7 +194,7 @@ async def test_unknown_time_is_a_failure_only_if_a_pin_can_expire(
 ) -> None:
     member = Member()
 
-    async with upkeep(member, Pin.of(CIDS[0], expire_at=expire_at)) as content:
+    async with upkeep(member, Pin.of(CIDS[0]).replace(expire_at=expire_at)) as content:
         of_first_release = RemoteError("rpc: can't find service PinTracker", ErrorType.SERVER)
         with patch.object(member.client, "call", side_effect=of_first_release):
             await trio.sleep(SYNC_S)

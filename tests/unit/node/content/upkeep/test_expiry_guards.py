@@ -45,7 +45,7 @@ async def test_sharded_file_stays_if_it_is_renewed_during_its_expiry(
 
 
 async def test_lagging_peer_learns_the_voters_before_it_expires_a_pin(autojump_clock) -> None:
-    member = member_with(Pin.of(OURS, expire_at=DAY_S * NANOSECONDS_PER_S))
+    member = member_with(Pin.of(OURS).replace(expire_at=DAY_S * NANOSECONDS_PER_S))
     member.clock_offsets_s[OWN], member.consensus.early_voters = 2 * DAY_S, [OWN]
 
     assert [] == await expired(member)
@@ -54,6 +54,6 @@ async def test_lagging_peer_learns_the_voters_before_it_expires_a_pin(autojump_c
 async def test_ordinary_pin_expires_without_the_shards_of_the_same_content(autojump_clock) -> None:
     member = Member()
     _, *parts = member.store_sharded_file(OURS)
-    member.consensus.pins = PinState([Pin.of(OURS, expire_at=NANOSECONDS_PER_S), *parts])
+    member.consensus.pins = PinState([Pin.of(OURS).replace(expire_at=NANOSECONDS_PER_S), *parts])
 
     assert [OURS] == await expired(member)
