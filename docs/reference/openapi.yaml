@@ -1654,7 +1654,8 @@ components:
       in: query
       description: >-
         `local` reads the copy of this peer, and needs no quorum. `linearizable` includes every write that was
-        acknowledged before. It fails with 503 if the leader is a Go peer.
+        acknowledged before. It fails with 503 if the leader is a Go peer. A peer that was removed answers 503
+        unless the request has `consistency=local`.
       schema: {enum: [local, linearizable], default: local}
     name:
       name: name

@@ -64,6 +64,8 @@ if TYPE_CHECKING:
 
 
 _LINEARIZABLE: Final = {"consistency": "linearizable"}
+_LOCAL: Final = {"consistency": "local"}
+"""A removed peer shows its own copy only to a request that names it."""
 _MIN_SIZED_STATUS_S: Final = 2.0
 """A peer waits up to a second for the size of a pin."""
 
@@ -289,7 +291,7 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
 
         """
         timeout_s = self._call_s(timeout_s)
-        for query in ({},) if local else (_LINEARIZABLE, {}):
+        for query in (_LOCAL,) if local else (_LINEARIZABLE, {}):
             with reading(), ignoring_go_leader():
                 async with aclosing(self._pins(query, timeout_s)) as pins:
                     async for pin in pins:
@@ -526,9 +528,10 @@ class Cluster(BulkCalls, ContentCalls, UpkeepCalls):
     ) -> T:
         """Read with the leader's confirmation, unless ``is_local`` or the leader is a Go peer."""
         deadline = self._now() + timeout_s
-        if not is_local:
-            with ignoring_go_leader():
-                return await read(query | _LINEARIZABLE, timeout_s)
+        if is_local:
+            return await read(query | _LOCAL, timeout_s)
+        with ignoring_go_leader():
+            return await read(query | _LINEARIZABLE, timeout_s)
         return await read(query, self._left_s(deadline))
 
     @property

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from urllib.parse import quote
 
@@ -98,7 +99,8 @@ def ls_command(
     """List all pins, those of the given CIDs, or those that a search finds.
 
     The list contains every pin that was acknowledged before the command started. If no leader
-    answers, it is the peer's own copy, which may be out of date, and a warning is printed.
+    answers, it is the peer's own copy, which may be out of date, and a warning is printed. A peer
+    that was removed lists its copy only with --local.
 
     A search prints the newest pins first, or with --name-prefix in the order of their names. With
     --name or --name-prefix, the order, --since and --before use the date that is shown. Other searches
@@ -133,14 +135,16 @@ def _freshest[T](
     """Yield from a linearisable read, or from the peer's own copy if no leader answers."""
     has_begun = False
     try:
-        for item in read(query if is_local else query | {"consistency": "linearizable"}):
+        for item in read(query | {"consistency": "local" if is_local else "linearizable"}):
             has_begun = True
             yield item
     except ClusterError as error:
         if is_local or has_begun or error.status not in _NOT_CONFIRMED:
             raise
+        items = read(query)  # A removed peer refuses this, too, and then no warning is due.
+        first = [*islice(items, 1)]
         warn(f"this is the peer's own copy, which may be out of date: {error}")
-        yield from read(query)
+        yield from chain(first, items)
 
 
 def _print_pins(
@@ -199,7 +203,9 @@ def _print_hits(
             left -= len(page.hits)
             if page.cursor is None or left <= 0:
                 return
-            params = query | {"cursor": page.cursor}
+            params = (
+                query | {"cursor": page.cursor} | ({"consistency": "local"} if is_local else {})
+            )
 
     table, cursor = PinTable(_HIT_COLUMNS, "CREATED", auto_width="HOLDERS"), None
     seems_sorted, dates = bool(query.get("name")) and "name-prefix" not in query, list[str]()

@@ -100,7 +100,8 @@ class Call:
         A daemon that waits for a leader must give up before the client does, and tell the cause.
         """
         query = query or {}
-        daemon_s = timeout_s if method != "GET" or "consistency" in query else None
+        needs_leader = method != "GET" or query.get("consistency") == "linearizable"
+        daemon_s = timeout_s if needs_leader else None
         return Call(method, path, query, timeout_s=timeout_s, daemon_s=daemon_s)
 
     def keeping_names(self) -> Call:

@@ -277,7 +277,9 @@ class LocalCluster(LocalContent, Cluster):
         self, query: Mapping[str, str], timeout_s: float, cids: list[bytes] | None = None
     ) -> PinState:
         with limited(timeout_s):
-            if "consistency" in query:
+            if query.get("consistency") != "local":
+                self._backend.check_not_removed()
+            if query.get("consistency") == "linearizable":
                 return await self._backend.pins.latest_state(timeout_s=timeout_s)
             await until_loaded(self._backend.consensus, cids)
             return pinset_of(self._backend.consensus)
@@ -286,10 +288,12 @@ class LocalCluster(LocalContent, Cluster):
         cluster = self._backend.content.status
         ask = cluster.sized_status if with_size else cluster.status
         with limited(timeout_s):
+            self._backend.check_not_removed()
             return pin_status_of(await ask(parse_cid(cid)))
 
     async def _statuses(self, wanted: str, timeout_s: float) -> AsyncGenerator[PinStatus]:
         with limited(timeout_s):
+            self._backend.check_not_removed()
             infos = self._backend.content.status.status_all(wanted_statuses(wanted))
         async with aclosing(pin_statuses(infos)) as pages:
             while (page := await _next_batch(pages, timeout_s)) is not None:

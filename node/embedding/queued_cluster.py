@@ -63,7 +63,7 @@ class QueuedCluster(LocalCluster):
             return await super()._add(path, query, body, left_s)
 
     async def _get(self, cid: str, query: Mapping[str, str], timeout_s: float) -> Pin:
-        if "consistency" not in query:  # It waits for nothing.
+        if query.get("consistency") != "linearizable":  # It waits for nothing.
             return await super()._get(cid, query, timeout_s)
         async with self._turn(self._read_places, timeout_s) as left_s:
             return await super()._get(cid, query, left_s)

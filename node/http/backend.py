@@ -6,7 +6,7 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from starlette.exceptions import HTTPException
 
@@ -37,6 +37,11 @@ if TYPE_CHECKING:
     from node.tracker.interface import PinTracker
     from node.tracker.ownership.owned_pins import OwnedPins
     from pinstate.pin import Pin
+
+_REMOVED: Final = (
+    "this peer was removed from its cluster, so its pinset is outdated. Ask a member, or run "
+    "`raft-node peers add` on one"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -96,11 +101,25 @@ class Backend:
             return cid_of(rest)  # This works without an IPFS daemon.
         return await self.ipfs.resolve(f"/{namespace}/{rest}")
 
+    def check_not_removed(self) -> None:
+        """Raise ``APIError`` if this peer was removed, so that its pinset is not the cluster's any more."""
+        # A new member has a leader before it reads its own addition in the log.
+        if self.consensus.raft.leader() is not None or not (members := self.consensus.peers()):
+            return
+        own = self.consensus.peer_id
+        # A peer that was down at its removal lacks that entry, but the members tell whom they list.
+        lists = [self.directory.latest(peer).cluster_peers for peer in members if peer != own]
+        denials = sum(bool(listed) and str(own) not in listed for listed in lists)
+        if own not in members or denials > len(lists) / 2:
+            raise APIError(503, _REMOVED)
+
     async def reach_consistency(self, query: QueryParams, *, default: str) -> str:
         """Wait until this peer's pinset has the consistency that ``query`` asks for, and return its name."""
         consistency = query.get("consistency", default)
         if consistency not in {"local", "linearizable"}:
             raise APIError(400, f"consistency is local or linearizable, not {consistency[:40]!r}")
+        if query.get("consistency") != "local":
+            self.check_not_removed()
         if consistency == "linearizable":
             with suppress(NoState):  # A cluster without pins has a pinset and a snapshot, too.
                 await self.consensus.linearizable_state(timeout_s=self.timeout_of(query))

@@ -69,6 +69,7 @@ class _Handlers:
 
     def __init__(self, backend: Backend, config: APIConfig) -> None:
         self._pins = backend.pins
+        self._check_not_removed = backend.check_not_removed
         self._status = backend.content.status
         self._moves = backend.content.moves
         self._lister = PinLister(backend.content.status, backend.content.outcomes)
@@ -158,6 +159,7 @@ class _Handlers:
         return response
 
     async def _get(self, request: Request) -> Response:
+        self._check_not_removed()
         cid, name = await self._subject(request)
         await self._sync_unless_pinned([cid])
         hit = await self._status.index.get(cid)
@@ -196,6 +198,7 @@ class _Handlers:
 
     async def _list(self, request: Request) -> Response:
         """Return the newest pins that match, and the number of all that match."""
+        self._check_not_removed()
         # Only a list by name waits for a comparison of the clocks. Any other may show an expired name.
         is_by_name = "name" in request.query_params
         now_ns = await self._pins.time_for_date() if is_by_name else self._pins.reached_ns

@@ -114,6 +114,7 @@ class PinCommands:
 
     async def ls(self, command: Command, _request: Request) -> ASGIApp:
         """List this peer's copy of the pinset, or the pins of the arguments."""
+        self._backend.check_not_removed()
         now_ns = await self._pins.time_for_date() if command.text("name", "n") else 0
         listing = Listing.of(command, now_ns)
         cids = {await self._resolve(path): path for path in command.arguments}

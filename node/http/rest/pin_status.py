@@ -38,6 +38,7 @@ class PinStatusHandlers:
     def __init__(self, backend: Backend) -> None:
         self._cluster = backend.content.status
         self._consensus = backend.consensus
+        self._check_not_removed = backend.check_not_removed
 
     def routes(self) -> list[Route]:
         return [
@@ -47,8 +48,10 @@ class PinStatusHandlers:
             Route("/pins/{cid}/recover", self._recover, methods=["POST"]),
         ]
 
-    async def _sync_headers(self, *, is_list: bool = False) -> dict[str, str]:
+    async def _sync_headers(self, query: QueryParams, *, is_list: bool = False) -> dict[str, str]:
         """Return a header that warns of an old pinset. Refuse a list if the peer has no pinset yet."""
+        if not asks_only_this_peer(query):
+            self._check_not_removed()
         if self._consensus.raft.is_in_sync:
             return {}
         try:
@@ -66,13 +69,13 @@ class PinStatusHandlers:
 
     async def _get(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
-        headers = await self._sync_headers()
+        headers = await self._sync_headers(request.query_params)
         info = await self._status(request.query_params, cid)
         return json_response(pin_info_to_json(info), headers)
 
     async def _list(self, request: Request) -> StreamResponse:
         query = request.query_params
-        headers = await self._sync_headers(is_list=not query.get("cids"))
+        headers = await self._sync_headers(query, is_list=not query.get("cids"))
         if cids := query.get("cids"):
             # As in IPFS Cluster, the filter has no effect then.
             each = self._get_each([cid_of(cid) for cid in cids.split(",")], query)
@@ -95,12 +98,12 @@ class PinStatusHandlers:
 
     async def _recover(self, request: Request) -> Response:
         cid = cid_of(request.path_params["cid"])
-        headers = await self._sync_headers()
+        headers = await self._sync_headers(request.query_params)
         info = await self._cluster.recover(cid, is_local=asks_only_this_peer(request.query_params))
         return json_response(pin_info_to_json(info), headers)
 
     async def _recover_all(self, request: Request) -> StreamResponse:
-        headers = await self._sync_headers(is_list=True)
+        headers = await self._sync_headers(request.query_params, is_list=True)
         found = self._cluster.recover_all(is_local=asks_only_this_peer(request.query_params))
         return StreamResponse(status_lines(found), headers)
 

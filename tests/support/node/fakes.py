@@ -114,6 +114,7 @@ class FakeConsensus:
 
         return SimpleNamespace(
             is_in_sync=self.leader is not None,
+            leader=lambda: self.leader,
             has_partial_state=False,
             status=lambda: SimpleNamespace(core=SimpleNamespace(has_heard_leader=True)),
             applied_index=self.applied,

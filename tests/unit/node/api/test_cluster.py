@@ -149,7 +149,7 @@ async def test_reads_ask_the_leader_unless_they_are_local() -> None:
     cluster = MemoryCluster()
 
     assert [None, None] == [await cluster.get(CID), await cluster.get(CID, local=True)]
-    assert [{"consistency": "linearizable"}, {}] == [query for _, query, _ in cluster.calls]
+    assert ["linearizable", "local"] == [query["consistency"] for _, query, _ in cluster.calls]
 
 
 @pytest.mark.parametrize(

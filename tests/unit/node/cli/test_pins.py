@@ -254,7 +254,8 @@ def test_pin_ls_warns_if_no_leader_confirmed_the_read(run: Run, daemon: FakeDaem
 
     def list_pins(request: Request) -> Answer:
         assert isinstance(pins, Answer)
-        return answer(503, "no leader", "no-leader") if "consistency" in request.query else pins
+        needs_leader = "linearizable" in str(request.query)
+        return answer(503, "no leader", "no-leader") if needs_leader else pins
 
     daemon.answers["GET /allocations"] = list_pins
     ran = run("--host", daemon.url, "pin", "ls")
@@ -265,6 +266,16 @@ def test_pin_ls_warns_if_no_leader_confirmed_the_read(run: Run, daemon: FakeDaem
     assert ran.out == quiet.out
     assert "warning: " in ran.err
     assert quiet.err == ""
+
+
+def test_pin_ls_fails_at_a_removed_peer_and_promises_no_copy(run: Run, daemon: FakeDaemon) -> None:
+    daemon.answers["GET /allocations"] = answer(503, "this peer was removed", "not-done")
+
+    ran = run("--host", daemon.url, "pin", "ls")
+
+    assert ran.code
+    assert "was removed" in ran.err
+    assert "own copy" not in ran.err
 
 
 def test_pin_commands_print_json(run: Run, daemon: FakeDaemon) -> None:
