@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from itertools import chain, product
-from typing import Any, Final, Self, get_type_hints
+from typing import Any, Final, Self
 
 import msgspec
 
@@ -27,7 +27,7 @@ from raft_over_libp2p.limits import (
     MAX_SNAPSHOT_IN_MEMORY_BYTES,
 )
 from raft_over_libp2p.object_graph import Editor, Path, find_not_finite, shared_parts
-from raft_over_libp2p.signatures import annotated_names, signature_of
+from raft_over_libp2p.signatures import annotated_names, first_argument_type
 from raft_over_libp2p.state_comparison import SplitObject, check_only_fields, check_same_state
 
 _EXACT: Final = b"\t"
@@ -35,6 +35,7 @@ _NOT_FINITE: Final = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
 _SHARED: Final = b"\r\t\r"
 _DIGITS: Final = b" \t\n\r"
 _BYTES: Final = tuple(map(bytes, product(_DIGITS, repeat=4)))
+_IMPORT_IT: Final = "Decoding needs that type, so import it outside of TYPE_CHECKING"
 
 
 class JSONCodec[Op]:
@@ -49,11 +50,17 @@ class JSONCodec[Op]:
     """
 
     def __init__(self, apply: Callable[[Op, float], object]) -> None:
-        name = next(iter(signature_of(apply).parameters))
         try:
-            self._decoder = msgspec.json.Decoder(get_type_hints(apply).get(name, Any))
+            self._decoder: msgspec.json.Decoder[Any] = msgspec.json.Decoder(
+                first_argument_type(apply)
+            )
             self._type = msgspec.inspect.type_info(self._decoder.type)
-        except (NameError, TypeError) as error:
+        except NameError as error:
+            raise LocalProtocolError(
+                f"cannot decode the operations of {apply.__qualname__} from JSON: {error}. "
+                f"{_IMPORT_IT}, or pass a codec"
+            ) from error
+        except TypeError as error:
             raise LocalProtocolError(
                 f"cannot decode the operations of {apply.__qualname__} from JSON: {error}. Derive "
                 "the classes of a union from Operation, or pass a codec"
@@ -174,6 +181,8 @@ class JSONState(msgspec.Struct, forbid_unknown_fields=True):
                 _verify(self, data)
         except (TypeError, RecursionError) as error:
             raise ValueError(f"the state cannot be encoded as JSON: {error}") from error
+        except NameError as error:
+            raise ValueError(f"JSON would not restore the state: {error}. {_IMPORT_IT}") from error
         except msgspec.ValidationError as error:
             advice = (
                 "store the annotated types and no subclasses, and use plain dict, list and set"
