@@ -1,15 +1,15 @@
 """Records the shard folders that have only synced blocks, so that the search for torn files can skip them.
 
-A block enters a folder by a rename, which changes the folder's ctime. The journal of ext4 or XFS stores both
-changes or neither. So a folder with its recorded inode and ctime has got no block since. Invariants:
+A block enters a folder by a rename, which changes the folder's ctime. The journal of XFS stores both
+changes or neither. So there, a folder with its recorded inode and ctime has got no block since. Invariants:
 
 1. A folder is recorded only after a finished sync that covers all blocks that it had when it was observed.
 2. Its ctime must be equal in two observations that are seconds apart. Changes within one tick of the
    kernel's clock share a ctime, so a fresh ctime could hide the next block.
 3. Times are compared only for equality, so the clock may be wrong. A ctime in whole seconds is not
    recorded, because a clock that steps back could repeat it.
-4. Btrfs, and ext4 without a journal, may store a name without the ctime. So unless the journal is certain,
-   an entry also has a hash of the folder's names.
+4. Btrfs, and ext4 with ``fast_commit`` or without a journal, may store a name without the ctime. Only root
+   can read the features of an ext4. So except on XFS, an entry also has a hash of the folder's names.
 5. An entry stays true for ever. So an old, lost or damaged record only widens the search.
 """
 
@@ -88,6 +88,10 @@ class SyncedShards:
         """Observe the folders. Return the record to write after the next sync, or "" if it is unchanged."""
         record, blocks = _read_record(self._repository), self._repository / "blocks"
         earlier, self._observed = self._observed, _observe(blocks)
+        if not _is_ctime_enough(
+            blocks
+        ):  # Release 0.8 has written no hashes on ext4 with a journal.
+            record = {name: entry for name, entry in record.items() if not str(entry).endswith("-")}
         settled = {
             name: stamp
             for name, stamp in self._observed.items()
@@ -119,10 +123,10 @@ def _observe(blocks: Path) -> _Stamps:
 
 def _entries(blocks: Path, stamps: _Stamps, limit_s: float) -> Iterator[tuple[str, str]]:
     """Yield the name and the entry of each folder in ``stamps`` that can be read within ``limit_s``."""
-    has_journal = _has_journal(blocks)
+    is_enough = _is_ctime_enough(blocks)
     for (name, stamp), _ in zip(stamps.items(), attempts(limit_s), strict=False):
         with suppress(OSError):
-            yield name, f"{stamp} {'-' if has_journal else _hash_names(blocks / name)}"
+            yield name, f"{stamp} {'-' if is_enough else _hash_names(blocks / name)}"
 
 
 def _hash_names(shard: Path) -> str:
@@ -132,11 +136,10 @@ def _hash_names(shard: Path) -> str:
     return hashlib.sha256(b"/".join(lines)).hexdigest()[:16]
 
 
-def _has_journal(folder: Path) -> bool:
-    """Tell whether ``folder`` is certainly on XFS, or on an ext4 with a journal."""
+def _is_ctime_enough(folder: Path) -> bool:
+    """Tell whether ``folder`` is certainly on XFS, where no new name reaches the disk without the ctime."""
     with suppress(OSError):
         number = folder.stat().st_dev
         device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").readlink().name
-        is_xfs = Path("/sys/fs/xfs", device).exists()
-        return is_xfs or "none" not in Path("/sys/fs/ext4", device, "journal_task").read_text()
+        return Path("/sys/fs/xfs", device).exists()
     return False

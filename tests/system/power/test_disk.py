@@ -50,13 +50,14 @@ def test_unsynced_file_is_torn_if_another_sync_has_committed_the_journal(tmp_pat
 @pytest.mark.parametrize(
     ("kind", "entry"),
     [
-        (Kind("ext4", creation=("-I", "256")), r"\d+ \d+ -"),
+        (Kind("ext4", creation=("-I", "256")), r"\d+ \d+ \w{16}"),
+        (Kind("ext4", creation=("-I", "256", "-O", "fast_commit")), r"\d+ \d+ \w{16}"),
         (Kind("ext4", creation=("-I", "128")), ""),
         (Kind("ext4", creation=("-I", "256", "-O", "^has_journal")), r"\d+ \d+ \w{16}"),
         pytest.param(XFS, r"\d+ \d+ -", marks=pytest.mark.long),
         pytest.param(BTRFS, r"\d+ \d+ \w{16}", marks=pytest.mark.long),
     ],
-    ids=["ext4", "whole seconds", "no journal", "XFS", "Btrfs"],
+    ids=["ext4", "fast commit", "whole seconds", "no journal", "XFS", "Btrfs"],
 )
 def test_ctime_suffices_only_where_it_shows_each_new_block(tmp_path, kind, entry):
     with open_disk(tmp_path / "disk", kind) as disk:

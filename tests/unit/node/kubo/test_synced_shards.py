@@ -18,7 +18,14 @@ from node.kubo import durability as durability_module
 from node.kubo import supervisor, synced_shards
 from node.kubo.block_files import MARK_NAME
 from node.kubo.durability import Durability
-from node.kubo.synced_shards import BUSY_S, IDLE_S, RECORD_NAME, SyncedShards, changed_shards
+from node.kubo.synced_shards import (
+    BUSY_S,
+    IDLE_S,
+    RECORD_NAME,
+    SyncedShards,
+    _is_ctime_enough,
+    changed_shards,
+)
 from node.kubo.torn_blocks import remove_torn_blocks
 from tests.support.long_cases import first_in_ci
 from tests.unit.node.kubo.fakes import Files
@@ -39,7 +46,7 @@ def _without_threads(monkeypatch):
 
     monkeypatch.setattr(durability_module, "run_in_thread", call)
     monkeypatch.setattr(synced_shards, "run_in_thread", call)
-    monkeypatch.setattr(synced_shards, "_has_journal", lambda _: True)
+    monkeypatch.setattr(synced_shards, "_is_ctime_enough", lambda _: True)
 
 
 @asynccontextmanager
@@ -154,11 +161,11 @@ async def test_copy_of_a_folder_is_searched_even_with_the_same_ctime(
 
 
 @pytest.mark.parametrize("data", [b"data", b"other"], ids=["old name", "new name"])
-async def test_name_that_reaches_a_disk_without_journal_before_the_ctime_is_noticed(
+async def test_name_that_reaches_the_disk_before_the_ctime_is_noticed(
     tmp_path, autojump_clock, monkeypatch, data
 ):
     shard = write_block(tmp_path, b"data").parent
-    monkeypatch.setattr(synced_shards, "_has_journal", lambda _: False)
+    monkeypatch.setattr(synced_shards, "_is_ctime_enough", lambda _: False)
     monkeypatch.setattr(synced_shards, "_observe", lambda _: {shard.name: "1 1"})
     await record(tmp_path)
     assert [] == changed_shards(tmp_path)
@@ -167,6 +174,33 @@ async def test_name_that_reaches_a_disk_without_journal_before_the_ctime_is_noti
     path.rename(shard / path.name)
 
     assert shard in changed_shards(tmp_path)
+
+
+async def test_entry_without_a_hash_is_distrusted_and_replaced_where_the_ctime_is_not_enough(
+    tmp_path, autojump_clock, monkeypatch
+):
+    shard = write_block(tmp_path, b"data").parent
+    await record(tmp_path)
+    monkeypatch.setattr(synced_shards, "_is_ctime_enough", lambda _: False)
+    assert [shard] == changed_shards(tmp_path)
+
+    await record(tmp_path)
+
+    assert [] == changed_shards(tmp_path)
+
+
+@pytest.mark.parametrize("file_system", ["xfs", "ext4", "btrfs", "unknown"])
+def test_ctime_is_enough_only_on_xfs(tmp_path, monkeypatch, file_system):
+    number = tmp_path.stat().st_dev
+    (links := tmp_path / "sys/dev/block").mkdir(parents=True)
+    (links / f"{os.major(number)}:{os.minor(number)}").symlink_to("../../devices/vda")
+    (device := tmp_path / "sys/fs" / file_system / "vda").mkdir(parents=True)
+    (device / "journal_task").write_text("123")
+    monkeypatch.setattr(
+        synced_shards, "Path", lambda root, *rest: tmp_path.joinpath(root[1:], *rest)
+    )
+
+    assert (file_system == "xfs") == _is_ctime_enough(tmp_path)
 
 
 async def test_large_repository_is_recorded_in_steps(tmp_path, autojump_clock, monkeypatch):
