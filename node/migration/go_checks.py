@@ -13,31 +13,34 @@ from node.config.schema import COMPONENTS, JSONValue, Kind, Setting
 from node.config.sections.consensus import RAFT
 from node.config.sections.content import IPFSHTTP, MANAGED
 from node.escaping import json_text
+from node.migration.go_settings import add_defaults_for_go
 
 _NODE: Final = "ipfs_connector.ipfshttp.node_multiaddress"
 _IGNORED_BY_GO: Final = ("consensus.raft_node.", "api.ipfsproxy.cors_")
-_REQUIRED: Final = (
-    "cluster.listen_multiaddress", _NODE, "monitor.pubsubmon.check_interval", "informer.disk.metric_ttl",
-    "informer.disk.metric_type", "informer.pinqueue.metric_ttl", "observations.metrics.prometheus_endpoint",
-)  # fmt: skip
-"""Go has no default for these keys if their section exists."""
-_REQUIRED_IN: Final = {
-    "cluster.connection_manager": ("high_water", "low_water", "grace_period"),
-    "cluster.pubsub": ("d_factor", "history_gossip", "history_length"),
+_WITHOUT_ZERO: Final = ("cluster.", "informer.", "ipfs_connector.", "monitor.", "pin_tracker.")
+"""With a duration of zero in these sections, Go does not start, panics, or ends each request to Kubo."""
+_OFF_WHEN_ZERO: Final = ("mdns_interval", "connect_swarms_delay")
+_ORDERED: Final = {
+    "cluster.connection_manager": ("low_water", "high_water"),
+    "cluster.pubsub": ("history_gossip", "history_length"),
 }
-"""Go has no default for these keys if their object exists."""
-_WITHOUT_ZERO: Final = ("cluster.", "informer.", "monitor.", "pin_tracker.")
-"""Go refuses a duration of zero in these sections, except for ``mdns_interval``."""
+_MAX_OF: Final = {
+    **dict.fromkeys(("max_pin_queue_size", "max_header_bytes"), 10**8),
+    **dict.fromkeys(("concurrent_pins", "d_factor", "history_length"), 10**5),
+}
+"""With far larger values, Go runs out of memory, or its arithmetic overflows."""
 _COMMIT_TIMEOUT: Final = "consensus.raft.commit_timeout"
 _SHORTEST_COMMIT_TIMEOUT_S: Final = 0.001
 _MAX_NUMBER: Final = 2**63 - 1
 _TOO_SHORT: Final = "Go refuses so short a duration; write a longer one"
+_ADDRESS_LISTS: Final = (Kind.MULTIADDRS, Kind.HTTP_ADDRESSES)
 _TRACING: Final = ("observations", "tracing")
 
 
 def check_settings_for_go(config: NodeConfig, environ: Mapping[str, str], raft: str) -> None:
     """Raise ConfigError with each reason why Go could not run the peer, whose data will be in ``raft``."""
     service, findings = ServiceJSON.read(config.folder.service_json), Findings()
+    add_defaults_for_go(service)
     for name, problem in (*_problems_of_form(service), *_problems_of_values(service, config)):
         findings.refuse(service.path, name, f"{problem}. Nothing was changed")
     for name, is_wrong in (
@@ -56,17 +59,20 @@ def check_settings_for_go(config: NodeConfig, environ: Mapping[str, str], raft: 
 
 
 def _problems_of_form(service: ServiceJSON) -> Iterator[tuple[str, str]]:
-    for path in (("cluster",), RAFT.path):
-        if not service.has(path):
-            yield ".".join(path), "Go needs this section; add it"
     if service.has(("consensus", "crdt")):
         yield "consensus.crdt", "Go refuses this section beside consensus.raft; remove it"
     for component in (each for each in COMPONENTS if service.has(each.path)):
         for setting in component.settings:
             name, table = f"{component.name}.{setting.key}", service.table(component.path)
-            problem = _problem_of(name, setting, table.get(setting.key))
+            problem = _problem_of(name, setting, value := table.get(setting.key))
             if problem and not name.startswith(_IGNORED_BY_GO):
                 yield name, problem
+            if (
+                setting.kind is Kind.OBJECT
+                and isinstance(setting.default, dict)
+                and isinstance(value, dict)
+            ):
+                yield from _problems_of_object(name, setting.default, value)
     if service.has(_TRACING) and not service.table(_TRACING).get("jaeger_agent_endpoint"):
         yield ".".join(_TRACING), "Go needs jaeger_agent_endpoint here; remove the section"
 
@@ -89,27 +95,52 @@ def _problems_of_values(service: ServiceJSON, config: NodeConfig) -> Iterator[tu
 
 
 def _problem_of(name: str, setting: Setting, value: JSONValue) -> str:
-    if name in _REQUIRED and not value:
+    if name == _NODE and not value:
         return f"Go needs this value; set it, for example to {json_text(setting.default)}"
     is_list = setting.kind in {Kind.TEXTS, Kind.PEER_IDS} or setting.key == "peer_addresses"
     items = value.values() if setting.kind is Kind.HEADERS and isinstance(value, dict) else ()
     if (is_list and isinstance(value, str)) or any(isinstance(item, str) for item in items):
         return "Go needs a list in place of a single string; put the string in brackets"
-    if isinstance(value, dict) and not all(map(value.get, _REQUIRED_IN.get(name, ()))):
-        return f"Go needs {', '.join(_REQUIRED_IN[name])} in this object; add the missing ones"
-    inner = value.values() if isinstance(value, dict) and setting.kind is Kind.OBJECT else ()
-    if name.startswith("cluster.") and any(isinstance(n, int) and n < 0 for n in inner):
-        return "Go refuses a negative number; correct it"
-    if any(isinstance(n, int) and n > _MAX_NUMBER for n in (value, *inner)):
-        return f"Go limits most numbers to {_MAX_NUMBER}; write a lower one"
-    has_zero = name in _REQUIRED_IN and any(_seconds(each) <= 0 for each in inner)
-    return _TOO_SHORT if has_zero or _is_too_short(name, setting, value) else ""
+    if setting.kind in _ADDRESS_LISTS and isinstance(value, list) and "" in value:
+        return "Go refuses an empty address; remove it from the list"
+    return _TOO_SHORT if _is_too_short(name, setting, value) else _too_large(setting.key, value)
+
+
+def _problems_of_object(
+    name: str, defaults: Mapping[str, JSONValue], given: Mapping[str, JSONValue]
+) -> Iterator[tuple[str, str]]:
+    """Check an object of ``cluster``. This program ignores its content, so nothing else has checked it."""
+    for key, default in defaults.items():
+        value = given.get(key)
+        if value is None or (value == "" and isinstance(default, str)):
+            continue
+        is_duration = isinstance(default, str)
+        if type(value) is not type(default) or (is_duration and _seconds(value) == math.inf):
+            yield f"{name}.{key}", f"Go cannot read this value; write one like {json_text(default)}"
+        elif isinstance(value, int) and value < 0:
+            yield f"{name}.{key}", "Go refuses a negative number; correct it"
+        elif problem := _TOO_SHORT if _seconds(value) <= 0 else _too_large(key, value):
+            yield f"{name}.{key}", problem
+    if name in _ORDERED:
+        low_key, high_key = _ORDERED[name]
+        low, high = given.get(low_key), given.get(high_key)
+        if isinstance(low, int) and isinstance(high, int) and low > high:
+            yield (
+                f"{name}.{low_key}",
+                f"Go refuses a value above {high_key}, which is {high}; lower it",
+            )
+
+
+def _too_large(key: str, value: JSONValue) -> str:
+    most = _MAX_OF.get(key, _MAX_NUMBER)
+    is_large = isinstance(value, int) and value > most
+    return f"Go may fail with a number above {most}; write a lower one" if is_large else ""
 
 
 def _is_too_short(name: str, setting: Setting, value: JSONValue) -> bool:
     if name == _COMMIT_TIMEOUT:  # Go takes its default in place of zero.
         return 0 < _seconds(value) < _SHORTEST_COMMIT_TIMEOUT_S
-    is_duration = setting.kind is Kind.DURATION and setting.key != "mdns_interval"
+    is_duration = setting.kind is Kind.DURATION and setting.key not in _OFF_WHEN_ZERO
     return is_duration and name.startswith(_WITHOUT_ZERO) and _seconds(value) <= 0
 
 

@@ -9,6 +9,7 @@ from typing import Final, TypeAlias
 from node.config import ServiceJSON
 from node.config.document import decode_text, parse_document
 from node.config.findings import Findings
+from node.config.schema import COMPONENTS
 from node.config.sections.api import PINSVCAPI, RESTAPI
 from node.config.sections.consensus import RAFT, RAFT_NODE
 from node.config.sections.content import DISK, IPFSHTTP
@@ -25,6 +26,18 @@ Adapt: TypeAlias = Callable[[Mapping[str, bytes]], tuple[dict[str, bytes], list[
 
 _SERVICE: Final = "service.json"
 _NODE: Final = "node_multiaddress"
+_NEEDED_SECTIONS: Final = ("cluster", RAFT.name)
+_NEEDED_KEYS: Final = (
+    "cluster.listen_multiaddress", f"{IPFSHTTP.name}.{_NODE}", "monitor.pubsubmon.check_interval",
+    "informer.disk.metric_ttl", "informer.disk.metric_type", "informer.pinqueue.metric_ttl",
+    "observations.metrics.prometheus_endpoint",
+)  # fmt: skip
+"""Go has no default for these keys if their section exists."""
+_NEEDED_IN: Final = {
+    "cluster.connection_manager": ("high_water", "low_water", "grace_period"),
+    "cluster.pubsub": ("d_factor", "history_gossip", "history_length"),
+}
+"""Go has no default for these keys if their object exists."""
 _LISTEN_KEYS: Final = (
     (RESTAPI, "http_listen_multiaddress"),
     (PINSVCAPI, "http_listen_multiaddress"),
@@ -78,6 +91,7 @@ def _with_settings(
 def _change_for_go(
     service: ServiceJSON, *, kubo: Handover | None, data_folder: str
 ) -> Iterator[str]:
+    yield from add_defaults_for_go(service)
     if kubo:
         service.set(IPFSHTTP.path, _NODE, kubo.api_multiaddr)
         yield (
@@ -91,13 +105,6 @@ def _change_for_go(
         yield "data_folder becomes absolute, because Go would look for it in its working directory."
     if service.fit_lease():
         yield "leader_lease_timeout is lowered, because Go refuses one above heartbeat_timeout."
-    if not service.has_informer():
-        for setting in DISK.settings:
-            service.set(DISK.path, setting.key, setting.default)
-        yield (
-            "service.json has no informer, and ipfs-cluster-service does not start without one. Its "
-            "default (disk, freespace) is added."
-        )
     if service.table(IPFSHTTP.path).get("auth_secret"):
         yield (
             f"ipfs-cluster-service ignores {IPFSHTTP.name}.auth_secret. Remove API.Authorizations from "
@@ -117,6 +124,39 @@ def _change_for_go(
             )
     if users:
         yield from _close_apis_without_admin(service)
+
+
+def add_defaults_for_go(service: ServiceJSON) -> list[str]:
+    """Write each default that this program uses, and that Go lacks. Return a note for each kind of change."""
+    notes, added = [], []
+    if not service.has_informer():
+        service.add_section(DISK)
+        notes.append(
+            "service.json has no informer, and ipfs-cluster-service does not start without one. The "
+            "default informers are added."
+        )
+    for component in COMPONENTS:
+        if component.name in _NEEDED_SECTIONS and not service.has(component.path):
+            service.add_section(component)
+            added.append(component.name)
+        table = service.table(component.path)
+        for setting in component.settings if service.has(component.path) else ():
+            name, value = f"{component.name}.{setting.key}", table.get(setting.key)
+            # An empty address means that the peer has no IPFS daemon.
+            if name in _NEEDED_KEYS and (value is None or (value == "" and setting.key != _NODE)):
+                table[setting.key] = setting.default
+                added.append(name)
+            for key in _NEEDED_IN.get(name, ()):
+                if (
+                    isinstance(value, dict)
+                    and isinstance(setting.default, dict)
+                    and not value.get(key)
+                ):
+                    value[key] = setting.default[key]
+                    added.append(f"{name}.{key}")
+    if added:
+        notes.append(f"Go needs these settings, so their defaults are added: {', '.join(added)}.")
+    return notes
 
 
 def _move_admins(service: ServiceJSON, users: Mapping[str, User]) -> Iterator[str]:
