@@ -518,7 +518,8 @@ class Consensus:
 
         Raises:
             NoLeader: there is no leader, or it does not answer; the pin was not applied.
-            ProposalRefused, ValueError: the pin was not applied.
+            ProposalRefused: the pin was not applied.
+            ValueError: the pin is malformed, or its expiry is plainly in seconds; it was not applied.
             OutcomeUnknown: the pin may be applied, now or later. It is safe to repeat the call.
 
         """
