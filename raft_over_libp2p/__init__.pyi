@@ -29,6 +29,7 @@ from .errors import (
     DataDirLocked as DataDirLocked,
     DiskFull as DiskFull,
     DurabilityLost as DurabilityLost,
+    FilesLost as FilesLost,
     ForwardingUnsupported as ForwardingUnsupported,
     InconsistentState as InconsistentState,
     InvariantViolation as InvariantViolation,

@@ -50,9 +50,16 @@ class RaftConfig:
     With exactly two voters, a value from 1 to 3 s counts as 3 s.
     """
     trailing_logs: int = 10240
-    """Number of entries to keep in the log after a snapshot covers them."""
+    """Number of entries to keep in the log after a snapshot covers them.
+
+    Fewer stay if they exceed 2 KiB each on average, 20 MiB together, and the size of the snapshot.
+    """
     snapshot_interval_s: float = 120.0
     snapshot_threshold: int = 8192
+    """A snapshot is taken after ``snapshot_interval_s`` if this many entries are new.
+
+    It is taken at once if the new entries exceed 64 MiB, twice the last snapshot, and 2 KiB times this.
+    """
     join_timeout_s: float = 30.0
     """A new member that does not respond within this time is removed again."""
     pre_vote_disabled: bool = False

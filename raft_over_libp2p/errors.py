@@ -272,6 +272,13 @@ class DurabilityLost(StorageError):
     """A write or an fsync failed, so the contents of the disk are unknown. Stop the server."""
 
 
+class FilesLost(StorageError):
+    """Files of a running server were deleted, moved or replaced. The server stops, and saves what it has.
+
+    The message says whether it can simply start again.
+    """
+
+
 class InvariantViolation(RaftError):
     """An internal invariant does not hold. This is a bug in this package; stop the process."""
 

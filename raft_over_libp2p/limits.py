@@ -142,6 +142,17 @@ SMALL_SNAPSHOT_BYTES: Final = 16 * MIB
 SNAPSHOT_BYTES_PER_LOG_BYTE: Final = 16
 """After a larger snapshot, the next periodic one waits until the log has grown by this fraction of
 its size. So each byte of the log causes at most this many bytes of snapshots."""
+SNAPSHOT_AFTER_LOG_BYTES: Final = 64 * MIB
+"""A snapshot is taken at once when the entries since the last one exceed this, and twice its size."""
+TRAILING_LOG_BYTES: Final = 20 * MIB
+"""The entries that stay after a snapshot may have this size, or that of the snapshot if it is larger."""
+LOG_BYTES_PER_SETTING_ENTRY: Final = 2 * KIB
+"""The last two limits are at least this for each entry of ``snapshot_threshold`` and ``trailing_logs``.
+So an operator who raises one of those settings gets a longer log."""
+TRAILING_LOG_BYTES_IF_FULL: Final = 1 * MIB
+"""The entries that stay after a snapshot on a full disk. They spare a prompt follower the snapshot."""
+CHECK_FILES_S: Final = 1.0
+"""Time between two checks that the files of a running server are still in its data folder."""
 MAX_SNAPSHOT_VERIFIED_AT_START_BYTES: Final = 256 * MIB
 """A start checks only the size of a larger snapshot. Its checksum is verified before each use."""
 SNAPSHOT_SYNC_BYTES: Final = 8 * MIB

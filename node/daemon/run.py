@@ -42,6 +42,7 @@ from raft_over_libp2p.errors import (
     CorruptSnapshot,
     DiskFull,
     DurabilityLost,
+    FilesLost,
     StorageError,
     TooManyOpenFiles,
 )
@@ -115,7 +116,7 @@ def run_daemon(daemon: Daemon) -> None:
         # After exit code 1, systemd would restart the daemon for ever, and never show it as failed.
         is_final = is_under_systemd(os.environ) and not has_started.is_set()
         raise NodeError(str(error), ExitCode.USAGE if is_final else ExitCode.NOT_DONE) from error
-    except (DiskFull, TooManyOpenFiles, DatabaseDamaged) as error:
+    except (DiskFull, TooManyOpenFiles, DatabaseDamaged, FilesLost) as error:
         raise NodeError(str(error)) from error
     except StorageError as error:
         raise FolderError(str(error)) from error
@@ -139,11 +140,12 @@ async def _run(
 ) -> None:
     """Run the peer until a signal stops it.
 
-    Two errors restart the peer in this process, each at most once: one of its databases is damaged, or it
-    has replaced its Raft log with an empty one to rejoin its cluster.
+    Three errors restart the peer in this process, each at most once: one of its databases is damaged, its
+    Raft files were deleted, or it has replaced its Raft log with an empty one to rejoin its cluster.
     """
     next_steps: dict[type[Exception], str] = {
         DatabaseDamaged: "The peer starts again, and rebuilds it",
+        FilesLost: "The peer starts again",
         HistoryUnproven: "It starts again now",
     }
     async with receive_signals() as signals:

@@ -4,9 +4,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.config import NodeConfig
-from node.config.file_status import exists, is_dir
+from node.config.file_status import exists
 from node.errors import FolderError
 from node.maintenance.folder_setup import is_fresh_for
+from node.maintenance.raft_folder import has_files
 from node.manual_pages import page_path
 from node.swarm.addresses import Peerstore
 from raft_over_libp2p.storage.cluster_store import MemberFile
@@ -141,7 +142,7 @@ def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
 
     """
     data = config.data_folder
-    if not had_logged_address(config, own, stored) or (is_dir(data) and any(data.iterdir())):
+    if not had_logged_address(config, own, stored) or has_files(data):
         return
     if config.is_bootstrapped:
         raise FolderError(

@@ -14,7 +14,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.raft.recover_cluster import restore_chunks
 from raft_over_libp2p.storage.data_folder import DataFolder
-from raft_over_libp2p.storage.filesystem import RealFileSystem
+from raft_over_libp2p.storage.filesystem import LOST_AND_FOUND, RealFileSystem
 from raft_over_libp2p.storage.go.convert import prevent_go_from_starting
 from raft_over_libp2p.storage.go.folder import GO_STORE_NAME
 from raft_over_libp2p.storage.read_only import ReadOnlyFileSystem
@@ -26,9 +26,9 @@ _FIRST_TERM: Final = Term(1)
 
 
 def has_files(data: Path) -> bool:
-    """Tell whether ``data`` is a folder that is not empty."""
+    """Tell whether ``data`` is a folder with more than a new volume has."""
     fs = RealFileSystem()
-    return is_dir(data) and bool(fs.listdir(str(data)))
+    return is_dir(data) and bool(set(fs.listdir(str(data))) - {LOST_AND_FOUND})
 
 
 def is_of_go(data: Path) -> bool:

@@ -188,7 +188,7 @@ class Overview:
             leader=None,
             voters=len(core.configuration.voters),
             quorum=core.configuration.quorum(),
-            may_fail=_may_fail(status, members, answers, topology),
+            may_fail=_may_fail(status, members, answers, led, topology),
             members=members,
             unconnected=unconnected_pairs(core.configuration.ids, links, reached_by_go),
             relayed=relayed_views(topology.relayed),
@@ -484,11 +484,12 @@ def _may_fail(
     status: RaftStatus,
     members: Sequence[MemberView],
     answers: _Answers,
+    led: LeaderReport | None,
     topology: Topology,
 ) -> int:
-    """Count no voter with a full or hanging disk as a spare one.
+    """Count no voter as a spare one that has a full or hanging disk, or does not get the leader's entries.
 
-    Such a voter makes up the quorum until it refuses entries.
+    A voter with such a disk makes up the quorum until it refuses entries.
     """
     configuration = status.core.configuration
     stall_s = STALL_TIMEOUTS * status.config.election_timeout_s
@@ -502,9 +503,14 @@ def _may_fail(
     has_leader = any(member["role"] == "leader" for member in members)
     if not has_leader and not topology.can_elect([v["id"] for v in voters], configuration.quorum()):
         return -1
-    spare = [
-        voter["id"] for voter in voters if voter["disk"] != "full" and voter["id"] not in hanging
-    ]
+    behind = {
+        peer
+        for peer, seen in (led.members if led else {}).items()
+        if seen.lag_entries and seen.problem and Cause.SLOW_RAFT_DISK not in causes_in(seen.problem)
+    }
+    # A Go leader tells no lag. A member that it cannot serve knows that it has got nothing.
+    behind |= {v["id"] for v in voters if has_leader and v.get("not_ready") == "no-contact"}
+    spare = [v["id"] for v in voters if v["disk"] != "full" and v["id"] not in hanging | behind]
     return topology.tolerance(spare, configuration.quorum())
 
 

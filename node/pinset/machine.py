@@ -57,6 +57,7 @@ from raft_over_libp2p.oplog import OpLog, PersistentOpFSM
 from raft_over_libp2p.raft.snapshots import decode_stored
 from raft_over_libp2p.raft.worker import Worker
 from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.filesystem import LOST_AND_FOUND
 from raft_over_libp2p.storage.interface import LogStore
 from raft_over_libp2p.storage.recovery import load_initial_state
 from raft_over_libp2p.transport.interface import Transport
@@ -191,7 +192,8 @@ class DatabaseFSM(PersistentOpFSM[PinState, LogOp]):
                         found = database
                         break
                 for path in self._folder.glob("*"):
-                    if not (found and path.name.startswith(found.path.name)):
+                    is_used = found and path.name.startswith(found.path.name)
+                    if not is_used and path.name != LOST_AND_FOUND:
                         path.unlink()
                 on_error.pop_all()
         except OSError as error:

@@ -83,6 +83,7 @@ class SnapshotTaken:
 
     index: Index
     size_bytes: int = 0
+    is_disk_low: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +91,13 @@ class SnapshotNotTaken:
     """The snapshot could not be taken. The core requests another one after the next interval."""
 
     index: Index
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class SnapshotLost:
+    """The newest snapshot is missing or damaged. The core requests another one."""
+
     reason: str
 
 
@@ -129,6 +137,7 @@ Event: TypeAlias = (
     | Applied
     | SnapshotTaken
     | SnapshotNotTaken
+    | SnapshotLost
     | SnapshotStored
     | SnapshotRestored
     | SnapshotNotStored

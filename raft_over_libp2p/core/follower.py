@@ -129,6 +129,9 @@ def _take_entries(state: State, call: CallID, request: AppendEntriesRequest) -> 
     last_log = log.last_index
     new = _new_entries(state, entries)
     if new and state.is_disk_full:
+        # The entries before ``new`` are the leader's. Applying them allows a snapshot, which frees space.
+        matching = Index(new[0].index - 1)
+        state.commit_to(max(state.commit_index, min(request.leader_commit_index, matching)))
         state.reply(call, ErrorResponse(error="the disk of this server is full"))
         return
     if new and not _append(state, call, new):

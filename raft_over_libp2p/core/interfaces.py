@@ -83,7 +83,8 @@ class InitialState:
     this process, so that a late response never matches a new call. With ``is_disk_full``, the core
     does not campaign and accepts no entries until ``SpaceFreed`` (mixed-cluster rule 9).
     With ``is_restoring``, it does not campaign and hands out no entries until ``SnapshotRestored``.
-    ``snapshot_bytes`` is the size of the snapshot, and ``log_bytes`` about that of the entries after it.
+    ``snapshot_bytes`` is the size of the snapshot, and ``entry_sizes`` has that of each entry of the log.
+    With ``is_disk_low``, the core compacts its log as early as on a full disk.
     """
 
     hard_state: HardState = HardState(NO_TERM, None)
@@ -95,4 +96,5 @@ class InitialState:
     is_disk_full: bool = False
     is_restoring: bool = False
     snapshot_bytes: int = 0
-    log_bytes: int = 0
+    entry_sizes: Sequence[int] = ()
+    is_disk_low: bool = False

@@ -325,14 +325,23 @@ class Leader:
         """Send the newest snapshot to a peer that needs one, or request a newer one first."""
         if peer.is_installing or peer.is_leaving or peer.is_silent:
             return  # it might not arrive, and the next snapshot would have to be newer
-        newest = self._snapshots.newest
+        newest = self._snapshots.sendable
         applied = self._may_have_applied(peer)
         if newest is None or newest.index < applied or not peer.is_snapshot_useful(newest.index):
             self._grow_log_beyond(peer.snapshot_floor)
             needed = max(peer.snapshot_floor, peer.snapshot_in_doubt, applied - 1)
             self._snapshots.want_beyond(Index(needed))
+            if self._snapshots.take_failure():
+                self._hand_over_for(peer)
         elif self._leaves_a_quorum(peer):
             peer.send_snapshot(newest)
+
+    def _hand_over_for(self, waiting: Replication) -> None:
+        """Let another voter lead, which may be able to take the snapshot that ``waiting`` needs."""
+        with suppress(ProposalRefused):  # Then this leader stays, and tries again later.
+            best = self._best_voter()
+            if best is not waiting and best.match_index >= self._state.commit_index:
+                self.transfer_leadership(best.id)
 
     def _may_have_applied(self, peer: Replication) -> Index:
         """Return the last index that ``peer`` may have applied.

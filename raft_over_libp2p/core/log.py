@@ -6,12 +6,15 @@ Invariants, in the order of the log::
     first_index <= ... <= durable_index <= last_index, and snapshot_index <= last_index
     _recent holds _recent_from .. last_index, and everything after durable_index is in it
     entries from _unwritten_from on are in no write yet
+    _ends has a value for each of _ends_from .. last_index, and _ends_from < first_index, _recent_from
 """
 
-from bisect import bisect_right
+from array import array
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import accumulate, repeat
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import LogReader
@@ -31,8 +34,13 @@ class _Written:
 class Log:
     """Entries, terms and durability, on top of a :class:`LogReader` for older entries."""
 
-    def __init__(self, reader: LogReader, snapshot: SnapshotMeta | None) -> None:
-        """Start from a log that is durable and agrees with ``snapshot`` (rule 12)."""
+    def __init__(
+        self, reader: LogReader, snapshot: SnapshotMeta | None, entry_sizes: Sequence[int] = ()
+    ) -> None:
+        """Start from a log that is durable and agrees with ``snapshot`` (rule 12).
+
+        ``entry_sizes`` has the size of each of its entries. Without it, they count as empty.
+        """
         self._reader = reader
         self.snapshot_index = snapshot.index if snapshot else NO_INDEX
         """Last index that the newest snapshot covers; 0 without a snapshot."""
@@ -46,14 +54,12 @@ class Log:
             "the log must reach back to the snapshot, and at least up to it",
         )
         self.durable_index = self.last_index
-        self.appended_bytes = 0
-        """Size of all entries that this object has appended, also of those that were removed since."""
         self._recent: list[LogEntry] = []
         self._recent_from = Index(self.last_index + 1)
-        self._ends: list[int] = []
-        """For each recent entry, the size of all entries up to and including it since the start."""
-        self._bytes_before = 0
-        """Size of the entries that left ``_recent``."""
+        sizes = entry_sizes or repeat(0, self.last_index + 1 - self.first_index)
+        self._ends = array("Q", accumulate(sizes, initial=0))
+        """For each index from ``_ends_from`` on, the size of all entries up to and including it."""
+        self._ends_from = self.first_index - 1
         self._unwritten_from = self._recent_from
         self._truncate_from: Index | None = None
         self._reset_to: Index | None = None
@@ -91,12 +97,9 @@ class Log:
         if key == self._slice_key:
             return self._slice
         if low >= self._recent_from:
-            start = low - self._recent_from
-            before = self._bytes_up_to(start)
-            fitting = bisect_right(self._ends, before + max_bytes, start)
-            stop = min(max(fitting, start + 1), high - self._recent_from + 1)
-            found = tuple(self._recent[start:stop])
-            size = self._ends[stop - 1] - before
+            high = min(max(self._last_within(low - 1, max_bytes), low), high)
+            found = tuple(self._recent[low - self._recent_from : high - self._recent_from + 1])
+            size = self.size_bytes(low - 1, high)
         else:
             high = min(high, self._recent_from - 1)
             found = tuple(self._reader.entries(low, Index(high), max_bytes))
@@ -107,20 +110,27 @@ class Log:
     def cached_after(self, index: Index, max_bytes: int) -> list[LogEntry] | None:
         """Return all entries after ``index``, or None if they exceed ``max_bytes`` or need the disk."""
         start = index + 1 - self._recent_from
-        if start < 0 or self._bytes_up_to(len(self._recent)) - self._bytes_up_to(start) > max_bytes:
+        if start < 0 or self.size_bytes(index, self.last_index) > max_bytes:
             return None
         return self._recent[start:]
 
-    def _bytes_up_to(self, position: int) -> int:
-        """Return the size of all entries before ``_recent[position]``."""
-        return self._ends[position - 1] if position else self._bytes_before
+    def size_bytes(self, after: int, upto: int) -> int:
+        """Return the size of the entries from ``after + 1`` to ``upto``, which must be in the log."""
+        return self._ends[upto - self._ends_from] - self._ends[after - self._ends_from]
+
+    def _last_within(self, after: int, max_bytes: int) -> int:
+        """Return the last index up to which the entries after ``after`` fit into ``max_bytes``."""
+        start = after - self._ends_from
+        return self._ends_from + bisect_right(self._ends, self._ends[start] + max_bytes, start) - 1
+
+    def last_before_tail(self, tail_bytes: int) -> Index:
+        """Return the lowest index after which the log has at most ``tail_bytes``."""
+        return Index(self._ends_from + bisect_left(self._ends, self._ends[-1] - tail_bytes))
 
     @property
     def undurable_bytes(self) -> int:
         """Size of the entries that are not durable yet."""
-        if self.durable_index == self.last_index:
-            return 0
-        return self._ends[-1] - self._bytes_up_to(self.durable_index + 1 - self._recent_from)
+        return self.size_bytes(self.durable_index, self.last_index)
 
     def last_with_term_at_most(self, term: Term, before: Index) -> Index:
         """Return the last index below ``before`` whose term is at most ``term``; 0 if none.
@@ -146,11 +156,10 @@ class Log:
     def append(self, entries: Sequence[LogEntry]) -> None:
         """Append entries that follow the last one; they become durable with the next write."""
         invariant(entries[0].index == self.last_index + 1, "an append must follow the last entry")
-        size = before = self._bytes_up_to(len(self._recent))
+        size = self._ends[-1]
         for entry in entries:
             size += entry.size
             self._ends.append(size)
-        self.appended_bytes += size - before
         self._recent.extend(entries)
         self.last_index, self.last_term = entries[-1].index, entries[-1].term
 
@@ -162,7 +171,7 @@ class Log:
         )
         keep = max(first_removed - self._recent_from, 0)
         del self._recent[keep:]
-        del self._ends[keep:]
+        del self._ends[first_removed - self._ends_from :]
         self._recent_from = min(self._recent_from, first_removed)
         self.last_index = Index(first_removed - 1)
         self.durable_index = min(self.durable_index, self.last_index)
@@ -188,6 +197,9 @@ class Log:
         )
         self.first_index = Index(upto + 1)
         self._remove_prefix = upto
+        unused = min(upto, self._recent_from - 1) - self._ends_from
+        del self._ends[:unused]
+        self._ends_from += unused
         self._slice_key, self._slice = (0, 0, 0), ((), 0)
 
     def reset(self, index: Index, term: Term) -> None:
@@ -198,8 +210,7 @@ class Log:
         """
         self.snapshot_index, self.snapshot_term = index, term
         self._recent.clear()
-        self._ends.clear()
-        self._bytes_before = 0
+        self._ends, self._ends_from = array("Q", [0]), index
         self.last_index = self.durable_index = index
         self.last_term = term
         self.first_index = self._recent_from = self._unwritten_from = Index(index + 1)
@@ -243,16 +254,12 @@ class Log:
         """
         while self._written and self._written[0].id <= write:
             self.durable_index = max(self.durable_index, self._written.popleft().last_index)
-        cached = self._bytes_up_to(len(self._recent)) - self._bytes_before
+        cached = self.size_bytes(self._recent_from - 1, self.last_index)
         if cached > limits.MAX_LOG_CACHE_BYTES:
             self._evict(cached - limits.MAX_LOG_CACHE_BYTES * 3 // 4)
 
     def _evict(self, size: int) -> None:
         """Drop the oldest ``size`` bytes of durable entries from memory."""
-        durable = self.durable_index - self._recent_from + 1
-        count = min(bisect_right(self._ends, self._bytes_before + size), durable)
-        if count > 0:
-            self._bytes_before = self._ends[count - 1]
-            del self._recent[:count]
-            del self._ends[:count]
-            self._recent_from = Index(self._recent_from + count)
+        upto = min(self._last_within(self._recent_from - 1, size), self.durable_index)
+        del self._recent[: upto + 1 - self._recent_from]
+        self._recent_from = Index(upto + 1)

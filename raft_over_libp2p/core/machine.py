@@ -42,6 +42,7 @@ from raft_over_libp2p.core.events import (
     Persisted,
     RequestReceived,
     ResponseReceived,
+    SnapshotLost,
     SnapshotNotStored,
     SnapshotNotTaken,
     SnapshotRestored,
@@ -70,7 +71,7 @@ from raft_over_libp2p.core.messages import (
     TimeoutNowResponse,
 )
 from raft_over_libp2p.core.reads import FollowerReads, ReadIndexCall, RemoteReader
-from raft_over_libp2p.core.ready import LeaderChanged, Ready, Role, RoleChanged
+from raft_over_libp2p.core.ready import LeaderChanged, Ready, Role, RoleChanged, SnapshotMeta
 from raft_over_libp2p.core.replication import AppendCall, HeartbeatCall, SnapshotCall
 from raft_over_libp2p.core.snapshot_policy import SnapshotPolicy
 from raft_over_libp2p.core.state import State
@@ -144,6 +145,7 @@ class Machine:
             Applied: self._on_applied,
             SnapshotTaken: self._on_snapshot_taken,
             SnapshotNotTaken: self._snapshots.on_not_taken,
+            SnapshotLost: self._snapshots.on_lost,
             SnapshotStored: self._snapshots.on_stored,
             SnapshotRestored: self._snapshots.on_restored,
             SnapshotNotStored: self._snapshots.on_not_stored,
@@ -448,6 +450,7 @@ class Machine:
             raise LocalProtocolError(f"entry {event.index} was applied before it was handed out")
         state.applied_index = max(state.applied_index, event.index)
         state.membership.apply(state.applied_index)
+        self._snapshots.bound_log()
 
     def _on_snapshot_taken(self, event: SnapshotTaken) -> None:
         limit = None if self._leader is None else self._leader.compaction_limit()
@@ -658,6 +661,10 @@ class Machine:
         """
         self._state.now = now
         return self._snapshots.want()
+
+    def describe_applied(self) -> SnapshotMeta:
+        """See ``SnapshotPolicy.describe_applied``."""
+        return self._snapshots.describe_applied()
 
     def is_worth_receiving(
         self, peer: ServerID, request: InstallSnapshotRequest, now: float

@@ -4,6 +4,9 @@ A snapshot costs time in proportion to the state. So after a large snapshot, the
 waits until the log has grown by a share of that size (thesis 5.1.2). Then the cost for each entry
 does not depend on the size of the state.
 
+hashicorp/raft counts only entries, so large ones can fill a disk. Here their bytes count, too: for the next
+snapshot, and for the entries that stay after it. A server that lacks space keeps few of those.
+
 Decoding a large snapshot takes minutes, so a server may adopt one that is only stored. It then *restores*
 the state, and takes the leader's entries meanwhile. So neither a new leader nor a leader that compacts
 its log has to send another snapshot.
@@ -21,6 +24,7 @@ Invariants:
 6. A leader does not promote a loading peer, does not ask it to lead, and makes no change of voters whose
    majority needs it. Commits, elections and reads count it like any voter.
 7. A peer that never says that it is loading, such as a Go peer, is judged by its match index alone.
+8. A lost snapshot is neither sent nor a reason to remove entries. The next one may have the same index.
 """
 
 import math
@@ -29,6 +33,7 @@ from dataclasses import dataclass
 from raft_over_libp2p import limits
 from raft_over_libp2p.core import forks
 from raft_over_libp2p.core.events import (
+    SnapshotLost,
     SnapshotNotStored,
     SnapshotNotTaken,
     SnapshotRestored,
@@ -48,7 +53,7 @@ from raft_over_libp2p.core.messages import (
 from raft_over_libp2p.core.ready import Ready, SnapshotMeta, StoreSnapshot
 from raft_over_libp2p.core.state import State
 from raft_over_libp2p.errors import invariant
-from raft_over_libp2p.types import NO_INDEX, CallID, Index, ServerID, Term
+from raft_over_libp2p.types import NO_INDEX, NO_TERM, CallID, Index, ServerID, Term
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,15 +74,18 @@ class SnapshotPolicy:
         self.newest = initial.snapshot
         state.is_restoring = initial.is_restoring
         self._newest_bytes = initial.snapshot_bytes
-        self._covered_bytes = -initial.log_bytes
-        """The value of ``Log.appended_bytes`` when the newest snapshot was begun."""
-        self._taking_covers_bytes = 0
+        self._is_lost = self._has_failed = False
+        self._is_short_of_space = initial.is_disk_full or initial.is_disk_low
         self.check_at = state.now + state.random_timeout(state.config.snapshot_interval_s)
         """When to check next whether a snapshot is due."""
         self._taking: SnapshotMeta | None = None
         self._is_wanted = False
         self._failed_until = -math.inf
         self._installing: _Installing | None = None
+        if self._is_short_of_space:
+            if initial.snapshot_bytes <= limits.MAX_SNAPSHOT_VERIFIED_AT_START_BYTES:
+                self._compact(None)
+            self.bound_log()
 
     # -- of our own state
 
@@ -88,6 +96,44 @@ class SnapshotPolicy:
         applied = state.applied_index - state.log.snapshot_index
         if applied >= state.config.snapshot_threshold and self._has_log_grown():
             self._is_wanted = True
+        self.bound_log()
+
+    def bound_log(self) -> None:
+        """Request a snapshot if the newest one is lost, or if the applied entries after it are too large."""
+        is_due = self._is_lost or self._is_log_too_large()
+        if is_due and self._taking is None and self._state.now >= self._failed_until:
+            self._is_wanted = True
+
+    def _is_log_too_large(self) -> bool:
+        state, log = self._state, self._state.log
+        grown_bytes = log.size_bytes(log.snapshot_index, state.applied_index)
+        # The disk gets its space back in whole segments. Small entries fill one with half of its size.
+        if state.is_disk_full and grown_bytes:
+            applied_bytes = log.size_bytes(log.first_index - 1, state.applied_index)
+            return 2 * applied_bytes >= limits.SEGMENT_BYTES
+        if self._is_short_of_space:
+            return grown_bytes >= limits.SEGMENT_BYTES
+        return grown_bytes >= limits.SNAPSHOT_AFTER_LOG_BYTES and grown_bytes >= max(
+            state.config.snapshot_threshold * limits.LOG_BYTES_PER_SETTING_ENTRY,
+            2 * self._newest_bytes,
+        )
+
+    def on_lost(self, event: SnapshotLost) -> None:
+        """Replace the newest snapshot. Without it, a restart would lack the entries that it covers."""
+        if self.newest is not None and not self._is_lost:
+            self._is_lost, self._failed_until = True, -math.inf
+            self._state.alarm(None, f"{event.reason}; this server takes another snapshot")
+        self.bound_log()
+
+    @property
+    def sendable(self) -> SnapshotMeta | None:
+        """The newest snapshot, unless it is lost."""
+        return None if self._is_lost else self.newest
+
+    def take_failure(self) -> bool:
+        """Return whether the latest attempt at a snapshot has failed, once for each attempt."""
+        has_failed, self._has_failed = self._has_failed, False
+        return has_failed
 
     @property
     def is_large(self) -> bool:
@@ -97,18 +143,26 @@ class SnapshotPolicy:
     def _has_log_grown(self) -> bool:
         if not self.is_large:
             return True
-        grown_bytes = self._state.log.appended_bytes - self._covered_bytes
+        log = self._state.log
+        grown_bytes = log.size_bytes(log.snapshot_index, log.last_index)
         is_enough = grown_bytes * limits.SNAPSHOT_BYTES_PER_LOG_BYTE >= self._newest_bytes
         return is_enough and self._taking is None  # The one being written will cover these entries.
 
     def want(self) -> bool:
         """Request a snapshot now. Return False if nothing was applied since the last one."""
         state = self._state
-        if state.applied_index <= state.log.snapshot_index:
+        if not self._is_worth_taking(state.applied_index):
             return False
         if self._taking is None or self._taking.index < state.applied_index:
             self._is_wanted = True
         return True
+
+    def _is_worth_taking(self, index: Index) -> bool:
+        """Return whether a snapshot at ``index`` adds anything. A restoring server lacks that state."""
+        covered = self._state.log.snapshot_index
+        return index > covered or (
+            index == covered and self._is_lost and not self._state.is_restoring
+        )
 
     def want_beyond(self, index: Index) -> None:
         """Request a snapshot that covers more than ``index``, unless one is being written."""
@@ -123,22 +177,26 @@ class SnapshotPolicy:
         return self._is_wanted and self._taking is None
 
     def take(self, ready: Ready) -> None:
-        """Take the snapshot that is due. The state machine must have applied all entries it received.
-
-        The snapshot contains the configuration in force at its index, which may not be the latest.
-        """
+        """Take the snapshot that is due. The state machine must have applied all entries it received."""
         state = self._state
         self._is_wanted = False
+        # A leader's snapshot may have been installed since the request.
+        if self._is_worth_taking(state.applied_index):
+            self._has_failed = False
+            self._taking = ready.take_snapshot = self.describe_applied()
+
+    def describe_applied(self) -> SnapshotMeta:
+        """Describe a snapshot of the applied entries.
+
+        It contains the configuration in force at its index, which may not be the latest.
+        """
+        state = self._state
         index = state.applied_index
-        term = state.log.term(index)
-        if index <= state.log.snapshot_index or term is None:
-            return  # a leader's snapshot was installed since
         placed = state.membership.applied
         invariant(placed.index <= index, "a snapshot's configuration is not newer than it is")
-        self._taking_covers_bytes = state.log.appended_bytes
-        self._taking = ready.take_snapshot = SnapshotMeta(
+        return SnapshotMeta(
             index=index,
-            term=term,
+            term=state.log.term(index) or NO_TERM,
             configuration=placed.configuration,
             configuration_index=placed.index,
         )
@@ -146,17 +204,18 @@ class SnapshotPolicy:
     def on_taken(self, event: SnapshotTaken, limit: Index | None) -> None:
         """Compact the log after a snapshot is durable; see :meth:`_compact`."""
         meta = self._end_taking(event.index)
-        if meta is not None and meta.index > self._state.log.snapshot_index:
-            self.newest, self._newest_bytes = meta, event.size_bytes
-            self._covered_bytes = self._taking_covers_bytes
+        if meta is not None and self._is_worth_taking(meta.index):
+            self.newest, self._newest_bytes, self._is_lost = meta, event.size_bytes, False
             self._state.log.cover(meta.index, meta.term)
+            self._is_short_of_space = event.is_disk_low or self._state.is_disk_full
             self._compact(limit)
+        self.bound_log()  # More entries were applied meanwhile, and perhaps no others follow.
 
     def on_not_taken(self, event: SnapshotNotTaken) -> None:
         """Report the failure. The next check follows after the usual interval."""
         if self._end_taking(event.index) is None:
             return
-        self._failed_until = self.check_at
+        self._failed_until, self._has_failed = self.check_at, True
         text = f"no snapshot could be taken at entry {event.index}: {event.reason}"
         self._state.alarm(None, text)
 
@@ -173,8 +232,16 @@ class SnapshotPolicy:
 
         Entries after ``limit`` also stay, because a peer needs them next.
         """
-        log = self._state.log
-        upto = min(log.snapshot_index, log.last_index - self._state.config.trailing_logs)
+        log, trailing = self._state.log, self._state.config.trailing_logs
+        trailing_bytes = max(
+            limits.TRAILING_LOG_BYTES,
+            trailing * limits.LOG_BYTES_PER_SETTING_ENTRY,
+            self._newest_bytes,
+        )
+        if self._is_short_of_space:
+            trailing_bytes = limits.TRAILING_LOG_BYTES_IF_FULL
+        surplus = max(log.last_index - trailing, log.last_before_tail(trailing_bytes))
+        upto = min(log.snapshot_index, surplus)
         if limit is not None:
             upto = min(upto, limit)
         if upto >= log.first_index:
@@ -270,7 +337,7 @@ class SnapshotPolicy:
             return
         state.ready.adopt_snapshot = StoreSnapshot(call, meta)
         state.is_restoring = not event.is_decoded
-        self._newest_bytes, self._covered_bytes = installing.size_bytes, state.log.appended_bytes
+        self._newest_bytes, self._is_lost = installing.size_bytes, False
         agrees = state.log.term(meta.index) == meta.term and state.log.durable_index >= meta.index
         if agrees and not state.is_disputed:
             state.log.cover(meta.index, meta.term)

@@ -110,7 +110,7 @@ class State:
         """The leader of the current term, kept until the term ends (mixed-cluster rule 21)."""
         self.transfer: Transfer | None = None
 
-        self.log = Log(log, initial.snapshot)
+        self.log = Log(log, initial.snapshot, initial.entry_sizes)
         self._opened_index = self.log.last_index
         self.hard_state = initial.hard_state
         if self.log.last_term > self.hard_state.term:
@@ -192,7 +192,7 @@ class State:
     def is_replaying(self) -> bool:
         """Whether the state machine lacks entries from before this server started or joined.
 
-        A server with a full disk applies nothing, so it only lags.
+        A server with a full disk takes no entries, so it only lags.
         """
         joined = self.hard_state.catch_up_to
         goal = max(self._opened_index, joined.index if joined else NO_INDEX)

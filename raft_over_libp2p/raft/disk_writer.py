@@ -19,6 +19,10 @@ from raft_over_libp2p.types import LogEntry, WriteID
 
 PROBE: Final = WriteID(0)
 """Reported as persisted after a successful :meth:`DiskWriter.probe`."""
+SNAPSHOT_IS_GONE: Final = WriteID(-1)
+"""Reported as persisted if the function of :meth:`DiskWriter.check` returns False."""
+_WAKE: Final = (-1, None)
+"""Ends the thread's wait for the queue, and writes nothing, because its generation has ended."""
 
 
 def merge_writes(writes: Sequence[Write]) -> Write:
@@ -86,6 +90,7 @@ class DiskWriter:
         self._ended_generation = -1
         """Queued writes are discarded if their generation is this one or an earlier one."""
         self._is_writing = threading.Lock()
+        self._check: Callable[[], bool] | None = None
 
     def start(self) -> None:
         """Start the thread, if there is one."""
@@ -98,6 +103,12 @@ class DiskWriter:
         """Check whether a full disk has space again, and report ``PROBE`` if it has."""
         if self._queue.empty():  # Probes must not pile up behind a write that hangs.
             self._queue.put((self._generation, None))
+
+    def check(self, has_snapshot: Callable[[], bool]) -> None:
+        """Call ``has_snapshot`` between two writes. Its error counts as that of a write."""
+        if self._check is None:
+            self._check = has_snapshot
+            self._queue.put(_WAKE)
 
     def flush(self) -> None:
         """Start writing. Called at the end of each turn of the driver."""
@@ -128,6 +139,10 @@ class DiskWriter:
                     self._report(self._generation, self._write(merge_writes(writes)))
                 if len(writes) < len(current) and self._has_space():
                     self._report(self._generation, PROBE)
+                if check := self._check:
+                    self._check = None
+                    if not check():
+                        self._report(self._generation, SNAPSHOT_IS_GONE)
             except StorageError as error:
                 self._ended_generation = self._generation
                 self._report(self._generation, error)
@@ -198,7 +213,7 @@ class DiskWriterThread(DiskWriter):
 
     def close(self) -> None:
         self._is_closing = True
-        self._queue.put((-1, None))  # ends the wait in ``_run``, and writes nothing
+        self._queue.put(_WAKE)
         self._thread.join()
 
     def _run(self) -> None:

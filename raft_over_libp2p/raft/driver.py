@@ -33,6 +33,7 @@ from raft_over_libp2p.core.events import (
     Persisted,
     RequestReceived,
     ResponseReceived,
+    SnapshotLost,
     SnapshotNotTaken,
     SnapshotRestored,
     SnapshotTaken,
@@ -77,7 +78,8 @@ from raft_over_libp2p.gate.gate import Gate
 from raft_over_libp2p.gate.standing import Standing
 from raft_over_libp2p.raft.conditions import Judge, unapplied_commands
 from raft_over_libp2p.raft.disk_recovery import DISK_IS_FULL, PROBE_INTERVAL_S, DiskRecovery
-from raft_over_libp2p.raft.disk_writer import PROBE, DiskWriter, DiskWriterThread
+from raft_over_libp2p.raft.disk_writer import PROBE, SNAPSHOT_IS_GONE, DiskWriter, DiskWriterThread
+from raft_over_libp2p.raft.file_watch import FileWatch
 from raft_over_libp2p.raft.forwarded import ForwardedBatches
 from raft_over_libp2p.raft.forwarding import Forwarder
 from raft_over_libp2p.raft.inbox import Inbox
@@ -170,9 +172,11 @@ async def _serve(
             nursery.cancel_scope.cancel()
     finally:
         # The folder must stay open and locked while a thread writes to it.
-        with trio.CancelScope(shield=True):
-            await driver.worker.run(driver.disk_writer.close)
-        driver.stopped.set()
+        try:
+            with trio.CancelScope(shield=True):
+                await driver.files.close(driver.current_state, has_failed=bool(driver.failure))
+        finally:
+            driver.stopped.set()
 
 
 class Driver:
@@ -229,6 +233,7 @@ class Driver:
         self.disk_writer = writer(
             folder.log, folder.stable, persisted=self._on_persisted, failed=self.recovery.note_error
         )
+        self.files = FileWatch(folder, self.disk_writer, self.worker)
         self._to_apply: deque[LogEntry] = deque()
         self._proposals = PendingProposals(self._check_conditions)
         self.leader_support = LeaderSupport()
@@ -369,6 +374,12 @@ class Driver:
         self.inbox.wake()
         return await self.snapshots.taken(self.applied_index)
 
+    def current_state(self) -> tuple[SnapshotMeta, Iterator[bytes]] | None:
+        """Return a snapshot of the state machine, or None if that has no state of this log."""
+        meta = self.core.describe_applied()
+        has_state = meta.index == self.applied_index > NO_INDEX and not self.is_restoring
+        return (meta, self._fsm.snapshot()) if has_state else None
+
     def reload_config(self, config: RaftConfig) -> None:
         """Use ``config`` from now on."""
         self.config = config
@@ -508,6 +519,7 @@ class Driver:
                 await trio.lowlevel.checkpoint()
             else:
                 due = min(self.core.next_timer(), recovery.next_probe_at, self._forwarder.resend_at)
+                due = min(due, self.files.check_at)
                 if self._to_apply and not recovery.is_disk_full:
                     due = min(due, trio.current_time() + limits.ROOM_CHECK_S)
                 if due < wake_at:
@@ -555,6 +567,7 @@ class Driver:
             core.handle_timer(now)
         if self.recovery.take_probe(now) and self._has_room():
             self.disk_writer.probe()
+        self.files.check_if_due(now)
         self._forward(now)
         if self._forwarded.held:
             self.transport.send(self._forwarded.release(core, now))
@@ -683,7 +696,7 @@ class Driver:
             )
             if ready.write.truncate_from:
                 self.standing.note_new_state()
-            self.requests.follow(ready.write)
+            self.requests.follow(ready.write, self.core.last_index - self.config.trailing_logs)
             self.metrics.written(ready.write, size_bytes, now)
             self.disk_writer.submit(ready.write)
         self._process_snapshots(ready)
@@ -699,7 +712,7 @@ class Driver:
     def _process_snapshots(self, ready: Ready) -> None:
         if ready.take_snapshot is not None:
             self.metrics.totals.snapshots_begun += 1
-            self.snapshots.take(ready.take_snapshot)
+            self.snapshots.take(ready.take_snapshot, makes_room=self.recovery.is_disk_full)
         for stored in ready.store_snapshot:
             self.snapshots.store(stored)
         for call in ready.drop_snapshot:
@@ -818,6 +831,8 @@ class Driver:
     def _on_persisted(self, write: WriteID) -> None:
         if write == PROBE:
             self.recovery.note_space()
+        elif write == SNAPSHOT_IS_GONE:
+            self.inbox.deliver(SnapshotLost("the newest snapshot was deleted"))
         else:
             self.metrics.persisted(write, trio.current_time())
             self.inbox.deliver(Persisted(write))

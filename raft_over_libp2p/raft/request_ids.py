@@ -19,6 +19,7 @@ So at most one entry per ID is committed, as long as the leader's log reaches ba
 entries of a forwarded batch share one ID, and count as one entry here (``raft.forwarding``).
 """
 
+import math
 import secrets
 from collections import OrderedDict, deque
 from collections.abc import Sequence
@@ -174,8 +175,11 @@ class RequestTable:
             low = entries[-1].index + 1
         return table
 
-    def follow(self, write: Write) -> None:
-        """Update the table for a change of the log."""
+    def follow(self, write: Write, keeps_after: float = math.inf) -> None:
+        """Update the table for a change of the log.
+
+        IDs after the index ``keeps_after`` outlast their entries, which may have left the log for their size.
+        """
         if write.reset_to is not None:
             self._truncate(NO_INDEX)
             self.known_after = Index(write.reset_to - 1)
@@ -185,7 +189,7 @@ class RequestTable:
             if entry.extensions:
                 self._add_entry(entry)
         if write.remove_prefix is not None:
-            self._remove_up_to(write.remove_prefix)
+            self._remove_up_to(Index(int(min(write.remove_prefix, keeps_after))))
 
     def appended(self, request: RequestID, index: Index) -> None:
         """Record that the core appended ``request`` at ``index``, before :meth:`follow` reports it."""

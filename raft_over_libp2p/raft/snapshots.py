@@ -28,6 +28,7 @@ import trio
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.events import (
     Event,
+    SnapshotLost,
     SnapshotNotStored,
     SnapshotNotTaken,
     SnapshotRestored,
@@ -57,7 +58,11 @@ from raft_over_libp2p.storage.interface import (
     SnapshotStore,
 )
 from raft_over_libp2p.storage.progress import Progress, snapshot_chunks
-from raft_over_libp2p.storage.snapshot_store import check_snapshot_space
+from raft_over_libp2p.storage.snapshot_store import (
+    FileSnapshotStore,
+    check_snapshot_space,
+    is_disk_low,
+)
 from raft_over_libp2p.transport.interface import Spool
 from raft_over_libp2p.types import CallID, Index, ServerID, Term
 
@@ -214,30 +219,38 @@ class SnapshotManager:
         finally:
             del self._waiters[waiter]
 
-    def take(self, meta: SnapshotMeta) -> None:
-        """Take a snapshot of the current state, and report to the core when it is durable."""
+    def take(self, meta: SnapshotMeta, *, makes_room: bool = False) -> None:
+        """Take a snapshot of the current state, and report to the core when it is durable.
+
+        With ``makes_room``, older snapshots give way to it, because only it can free the log.
+        """
         try:
             chunks = self._fsm.snapshot()
         except ValueError as error:
             self._deliver(SnapshotNotTaken(meta.index, str(error)))
             return
-        self._start(self._take, meta, chunks)
+        self._start(self._take, meta, partial(self._write, meta, chunks, makes_room=makes_room))
 
-    async def _take(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> None:
+    async def _take(self, meta: SnapshotMeta, write: Callable[[], SnapshotTaken]) -> None:
         try:
-            info = await self._worker.run(partial(self._write, meta, chunks))
+            taken = await self._worker.run(write)
         except DurabilityLost as error:
             self._fail(error)
         except (StorageError, ValueError) as error:
             self._deliver(SnapshotNotTaken(meta.index, str(error)))
         else:
-            self.note_size(meta, info.size_bytes)
-            self._deliver(SnapshotTaken(meta.index, info.size_bytes))
+            self.note_size(meta, taken.size_bytes)
+            self._deliver(taken)
 
-    def _write(self, meta: SnapshotMeta, chunks: Iterator[bytes]) -> SnapshotInfo:
+    def _write(
+        self, meta: SnapshotMeta, chunks: Iterator[bytes], *, makes_room: bool
+    ) -> SnapshotTaken:
+        if makes_room and isinstance(self._store, FileSnapshotStore):
+            self._store.make_room()
         for newest in self._store.list()[:1]:  # The next snapshot has about the same size.
             check_snapshot_space(self._store, newest.size_bytes, is_decoded=False)
-        return write_snapshot(self._store, meta, chunks, time.time_ns() // 1_000_000)
+        info = write_snapshot(self._store, meta, chunks, time.time_ns() // 1_000_000)
+        return SnapshotTaken(meta.index, info.size_bytes, is_disk_low(self._store))
 
     def answer_waiters(self, event: SnapshotTaken | SnapshotNotTaken) -> None:
         """Wake the callers of :meth:`taken`. Call this in the turn in which the core gets ``event``."""
@@ -440,7 +453,12 @@ class SnapshotManager:
         """
         if self._adoption is not None:
             await self._adoption.wait()  # The core names a snapshot before the store lists it.
-        return await self._worker.open(lambda: self._store.open(self._info(index, term)))
+        try:
+            return await self._worker.open(lambda: self._store.open(self._info(index, term)))
+        except StorageError as error:
+            if (index, term) in self._newest_size and not isinstance(error, TooManyOpenFiles):
+                self._deliver(SnapshotLost(f"the newest snapshot is unusable: {error}"))
+            raise
 
     def _info(self, index: Index, term: Term) -> SnapshotInfo:
         for info in self._store.list():

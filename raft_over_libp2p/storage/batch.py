@@ -33,7 +33,7 @@ from raft_over_libp2p.errors import LocalProtocolError
 from raft_over_libp2p.types import Index, LogEntry
 
 _MAGIC: Final = b"\xb7LB1"
-_TRAILER: Final = b"end\xb7"
+TRAILER: Final = b"end\xb7"
 _HEADER: Final = struct.Struct("<4sIIIQQ")
 _CRC: Final = struct.Struct("<I")
 _RECORD: Final = struct.Struct("<IQQB")
@@ -60,7 +60,7 @@ class Batch(Struct, frozen=True, gc=False):
 def batch_bytes(entries: Sequence[LogEntry]) -> int:
     """Return the size of a batch with ``entries``."""
     data = sum([len(entry.encoded or b"") for entry in entries])
-    return BATCH_HEADER_BYTES + len(entries) * RECORD_HEADER_BYTES + data + len(_TRAILER)
+    return BATCH_HEADER_BYTES + len(entries) * RECORD_HEADER_BYTES + data + len(TRAILER)
 
 
 def encode_batch(
@@ -91,7 +91,7 @@ def encode_batch(
         parts += (_CRC.pack(crc32(encoded, crc32(head, seed))), head, encoded)
         offsets.append(position)
         position += RECORD_HEADER_BYTES + len(encoded)
-    parts.append(_TRAILER)
+    parts.append(TRAILER)
     payload = b"".join(parts)
     if len(payload) > _MAX_PAYLOAD_BYTES:
         raise LocalProtocolError(f"a batch of {len(payload)} bytes exceeds {_MAX_PAYLOAD_BYTES}")
@@ -109,7 +109,7 @@ def parse_batch(data: bytes, offset: int, seed: int) -> Batch | None:
     end = start + length
     if end > len(data) or crc32(data[start:end]) != payload_crc:
         return None
-    if not data.endswith(_TRAILER, 0, end):
+    if not data.endswith(TRAILER, 0, end):
         return None
     return Batch(offset, end, number, first_index, count & ~_RESET, bool(count & _RESET))
 

@@ -4,6 +4,7 @@
 
     cluster.lock       IPFS Cluster's lock, held while the folder is open if service.json exists
     raft.member        says that this server was a member (see ``cluster_store``)
+    raft.rescued/      only after raft/ was moved or replaced under a server (see ``rescue``)
     raft/ (0700)       the data folder
       LOCK             held while the folder is open; also prevents this process from opening it twice
       FORMAT           JSON: format version, peer ID, random ID of the folder
@@ -21,7 +22,8 @@ import json
 import os
 import stat
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from functools import partial
 from typing import Final, Self
 
 from raft_over_libp2p import limits
@@ -33,16 +35,30 @@ from raft_over_libp2p.storage.bootstrap import (
     has_existing_state,
 )
 from raft_over_libp2p.storage.cluster_store import ClusterFiles, MemberFile
-from raft_over_libp2p.storage.filesystem import FileSystem, RealFileSystem, read_file, replace_file
+from raft_over_libp2p.storage.filesystem import (
+    LOST_AND_FOUND,
+    FileSystem,
+    RealFileSystem,
+    read_file,
+    replace_file,
+)
 from raft_over_libp2p.storage.log_store import SegmentedLog
 from raft_over_libp2p.storage.segment import FOLDER_ID_BYTES, segment_number
-from raft_over_libp2p.storage.snapshot_store import SNAPSHOTS_RETAINED, FileSnapshotStore
+from raft_over_libp2p.storage.snapshot_store import (
+    SNAPSHOTS_RETAINED,
+    FileSnapshotStore,
+    list_snapshots,
+    open_snapshot,
+)
 from raft_over_libp2p.storage.vote_store import VoteStore
-from raft_over_libp2p.types import Configuration, ServerID
+from raft_over_libp2p.types import NO_INDEX, Configuration, Index, ServerID
 
 FORMAT_VERSION: Final = 1
 _MAX_FORMAT_BYTES: Final = 4 * limits.KIB
-_MADE_BEFORE_FORMAT: Final = frozenset({"LOCK", "FORMAT.tmp", "vote", "vote.tmp", "log"})
+_MADE_BEFORE_FORMAT: Final = frozenset(
+    {LOST_AND_FOUND, "LOCK", "FORMAT.tmp", "vote", "vote.tmp", "log"}
+)
+RESCUED_SUFFIX: Final = ".rescued"
 
 
 class DataFolder:
@@ -62,7 +78,12 @@ class DataFolder:
         snapshots: FileSnapshotStore,
         held: ExitStack,
         cluster: ClusterFiles | None = None,
+        *,
+        fs: FileSystem,
+        folder_id: bytes,
     ) -> None:
+        self.fs = fs
+        self.folder_id = folder_id
         self.path = path
         self.server_id = server_id
         self.log = log
@@ -103,7 +124,7 @@ class DataFolder:
         Raises:
             DataDirLocked: another process uses the folder.
             CorruptLog: the log or the vote is damaged; nothing was changed.
-            StorageError: the folder is not a directory, is accessible to everybody, has a newer
+            StorageError: the folder is not a directory, is writable for everybody, has a newer
                 format, or belongs to another server, a Go peer or another program. Nothing was
                 changed.
             DiskFull: nothing was lost; free some space.
@@ -127,10 +148,16 @@ class DataFolder:
                 folder_id = entropy(FOLDER_ID_BYTES)
                 _make(fs, path, server_id, folder_id)
             _check_complete(fs, path)
+            # A volume may stay readable because root owns it. The files in it are private, too.
+            if fs.permissions(path) & stat.S_IRWXO:
+                fs.make_private(path)
             # Kubernetes gives a group all rights on a volume at each start of a pod (fsGroup).
             if fs.permissions(path) & stat.S_IRWXG:
                 fs.take_group_rights(path)
-            log = SegmentedLog(fs, f"{path}/log", folder_id, segment_bytes=segment_bytes)
+            covered = partial(_covered_index, fs, f"{path}/snapshots")
+            log = SegmentedLog(
+                fs, f"{path}/log", folder_id, segment_bytes=segment_bytes, covered=covered
+            )
             held.callback(log.close)
             stable = VoteStore(fs, path, lambda: log.last_batch)
             held.callback(stable.close)
@@ -141,9 +168,20 @@ class DataFolder:
                     f"{stable.durable_batch} was durable",
                 )
             finish_bootstrap(log, stable)
-            snapshots = FileSnapshotStore(fs, path, retain=snapshots_retained)
+            snapshots = FileSnapshotStore(fs, path, retain=snapshots_retained, holds_newest=True)
+            held.callback(snapshots.close)
             cluster = ClusterFiles(fs, path, server_id, member_file, folder_id)
-            return cls(path, server_id, log, stable, snapshots, held.pop_all(), cluster)
+            return cls(
+                path,
+                server_id,
+                log,
+                stable,
+                snapshots,
+                held.pop_all(),
+                cluster,
+                fs=fs,
+                folder_id=folder_id,
+            )
 
     @property
     def is_fresh(self) -> bool:
@@ -165,17 +203,40 @@ class DataFolder:
         self.close()
 
 
+def rescued_advice(path: str) -> str:
+    """Return what to do about the rescued copy of the folder ``path``."""
+    return (
+        f"The server has saved its own files in {path}{RESCUED_SUFFIX}. To continue with them, move them "
+        f"to {path}. To give them up, delete that copy. Never start a member on an old folder."
+    )
+
+
+def _covered_index(fs: FileSystem, directory: str) -> Index:
+    """Return the index of the newest snapshot in ``directory`` if that is whole, and else 0."""
+    with suppress(StorageError):
+        for info in list_snapshots(fs, directory)[0]:
+            open_snapshot(fs, directory, info).close()
+            return info.meta.index
+    return NO_INDEX
+
+
 def _check_directory(fs: FileSystem, path: str) -> None:
     """Create the directory if it does not exist, and check that this server may use it."""
+    if fs.exists(path + RESCUED_SUFFIX):
+        raise StorageError(
+            f"{path} was moved or replaced while its server ran, so it may lack acknowledged writes. "
+            + rescued_advice(path)
+        )
     if not fs.exists(path):
         fs.mkdir(path)
         fs.sync_directory(_parent(path))
     if not fs.is_directory(path):
         raise StorageError(f"{path} is not a directory; choose another data folder")
-    permissions = fs.permissions(path)
-    if permissions & stat.S_IRWXO:
+    if fs.permissions(path) & stat.S_IWOTH and set(fs.listdir(path)) <= {LOST_AND_FOUND}:
+        fs.make_private(path)  # A new volume. Nobody can have changed a file of it.
+    if (permissions := fs.permissions(path)) & stat.S_IWOTH:
         raise StorageError(
-            f"{path} is accessible to other users (mode {permissions:04o}); run: chmod 700 {path}"
+            f"other users can write to {path} (mode {permissions:04o}); run: chmod 700 {path}"
         )
     # This program creates a directory of that name to prevent a Go peer from starting
     # (storage/go/convert).
@@ -241,8 +302,13 @@ def _make(fs: FileSystem, path: str, server_id: ServerID, folder_id: bytes) -> N
     if not fs.exists(f"{path}/log"):
         fs.mkdir(f"{path}/log")
     VoteStore.create(fs, path)
+    replace_file(fs, f"{path}/FORMAT", encode_format(server_id, folder_id))
+
+
+def encode_format(server_id: ServerID, folder_id: bytes) -> bytes:
+    """Return the contents of ``FORMAT``."""
     values = {"version": FORMAT_VERSION, "peer_id": server_id, "folder_id": folder_id.hex()}
-    replace_file(fs, f"{path}/FORMAT", (json.dumps(values) + "\n").encode())
+    return (json.dumps(values) + "\n").encode()
 
 
 def _parent(path: str) -> str:

@@ -28,6 +28,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
+from enum import Enum, auto
 from pathlib import Path
 from typing import Final, Protocol
 
@@ -36,6 +37,7 @@ from raft_over_libp2p.errors import (
     DataDirLocked,
     DiskFull,
     DurabilityLost,
+    FilesLost,
     StorageError,
     TooManyOpenFiles,
 )
@@ -48,10 +50,26 @@ _NO_SUCH_NAME: Final = _MISSING | {errno.ELOOP, errno.ENAMETOOLONG}
 _NO_FALLOCATE: Final = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 _NO_FULL_SYNC: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
 _OPEN_FLAGS: Final = os.O_CLOEXEC | os.O_NOFOLLOW
+LOST_AND_FOUND: Final = "lost+found"
+"""A directory that a new volume has, and that only root may read."""
 _ZEROS_AT_ONCE: Final = 1 << 20
 _NO_RIGHT: Final = "Check the owners and modes of the folder and its files."
+_NO_RENAME: Final = (
+    "overlayfs cannot rename a folder of a container's image. Replace the folder by a copy of it "
+    "(cp -a), or keep it on a volume."
+)
 _DESCRIPTOR_RETRY_S: Final = 0.05
 _DESCRIPTOR_RETRIES: Final = 100
+
+
+class Place(Enum):
+    """Where an open file is."""
+
+    AT_PATH = auto()
+    NOWHERE = auto()
+    """It was deleted, and no other file has its path."""
+    ELSEWHERE = auto()
+    """It has only other names, or another file has its path."""
 
 
 class File(Protocol):
@@ -96,6 +114,10 @@ class File(Protocol):
         """Return the size of the file in bytes."""
         ...
 
+    def place(self) -> Place:
+        """Return whether ``path`` still leads to this file."""
+        ...
+
     def close(self) -> None:
         """Close without syncing; idempotent."""
         ...
@@ -123,7 +145,8 @@ class FileSystem(Protocol):
     def rename(self, old: str, new: str) -> None:
         """Atomically rename ``old`` to ``new``, in the same directory.
 
-        This replaces an existing file ``new``, but not an existing directory.
+        This replaces an existing file ``new``, but not an existing directory. overlayfs cannot rename a
+        directory of its lower layer. That raises a plain ``StorageError``, and changes nothing.
         """
         ...
 
@@ -147,6 +170,10 @@ class FileSystem(Protocol):
 
     def permissions(self, path: str) -> int:
         """Return the nine permission bits of ``path``."""
+        ...
+
+    def make_private(self, path: str) -> None:
+        """Take all rights on the directory ``path`` from other users, if this process may."""
         ...
 
     def take_group_rights(self, path: str) -> None:
@@ -187,6 +214,12 @@ def with_patience[T](call: Callable[[], T]) -> T:
         except TooManyOpenFiles:
             time.sleep(_DESCRIPTOR_RETRY_S)
     return call()
+
+
+def check_place(file: File) -> None:
+    """Raise ``FilesLost`` unless a restart would find ``file``."""
+    if file.place() is not Place.AT_PATH:
+        raise FilesLost(f"{file.path} was deleted, moved or replaced under the running server")
 
 
 def read_file(fs: FileSystem, path: str, max_bytes: int) -> bytes:
@@ -277,6 +310,10 @@ class RealFileSystem:
         with _storage_errors("inspect", path):
             return stat.S_IMODE(os.lstat(path).st_mode) & 0o777
 
+    def make_private(self, path: str) -> None:
+        with suppress(OSError):
+            Path(path).chmod(stat.S_IMODE(os.lstat(path).st_mode) & ~stat.S_IRWXO)
+
     def take_group_rights(self, path: str) -> None:
         with suppress(OSError):
             mode = os.lstat(path).st_mode
@@ -334,11 +371,12 @@ def lock_file(path: str, flags: int, *, across_programs: bool) -> Lock:
 class _RealFile:
     """An open file descriptor. Python retries interrupted system calls (PEP 475)."""
 
-    __slots__ = ("descriptor", "path")
+    __slots__ = ("_seen", "descriptor", "path")
 
     def __init__(self, path: str, descriptor: int) -> None:
         self.path = path
         self.descriptor = descriptor
+        self._seen: os.stat_result | None = None
 
     def pread(self, size: int, offset: int) -> bytes:
         with _storage_errors("read", self.path):
@@ -380,6 +418,24 @@ class _RealFile:
     def size(self) -> int:
         with _storage_errors("inspect", self.path):
             return os.fstat(self.descriptor).st_size
+
+    def place(self) -> Place:
+        found, is_missing = None, False
+        try:
+            found = os.lstat(self.path)
+        except OSError as error:
+            is_missing = error.errno in _MISSING
+        # The log calls this after each write, so the usual case takes one system call.
+        if found and self._seen and os.path.samestat(found, self._seen):
+            return Place.AT_PATH
+        with _storage_errors("inspect", self.path):
+            self._seen = own = os.fstat(self.descriptor)
+        if found:
+            return Place.AT_PATH if os.path.samestat(found, own) else Place.ELSEWHERE
+        if not own.st_nlink:
+            return Place.NOWHERE
+        # A path that cannot be inspected, for example without the right to, proves no loss.
+        return Place.ELSEWHERE if is_missing else Place.AT_PATH
 
     def close(self) -> None:
         descriptor, self.descriptor = self.descriptor, -1
@@ -431,6 +487,8 @@ def _storage_errors(
         message = f"cannot {doing} {path}: {error.strerror}"
         if error.errno in _NO_DESCRIPTOR:
             raise TooManyOpenFiles(f"{message}. Allow more (ulimit -n), or close some.") from error
+        if error.errno == errno.EXDEV:
+            raise StorageError(f"{message}. {_NO_RENAME}") from error
         if otherwise is DurabilityLost and error.errno not in _MISSING:
             raise DurabilityLost(f"{message}. Check the disk.") from error
         if error.errno == errno.EROFS:

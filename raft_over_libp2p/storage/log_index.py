@@ -52,6 +52,10 @@ class LogIndex:
         """Return the length of the entry's encoded form."""
         return self._lengths[index - self.first]
 
+    def lengths(self) -> array[int]:
+        """Return a copy of the lengths of all entries, oldest first."""
+        return self._lengths[:]
+
     def term(self, index: int) -> Term:
         """Return the entry's term."""
         return Term(self._terms[index - self.first])

@@ -22,11 +22,14 @@ After a failed fdatasync, the kernel may still return data that never reached th
 segment with batches is copied to a new file, which is synced and replaces the old one, before any
 of its data is used. Earlier segments were synced before the last one was created. The new file has
 zeros after the last complete batch, so the next batch can reuse the number of a dropped one.
+
+On a disk without space for the copy, the same bytes are written to the segment itself, and synced.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from raft_over_libp2p.errors import CorruptLog
+from raft_over_libp2p.errors import CorruptLog, DiskFull
 from raft_over_libp2p.storage.batch import Batch, find_batch_header, parse_batch, records
 from raft_over_libp2p.storage.filesystem import FileSystem
 from raft_over_libp2p.storage.log_index import LogIndex
@@ -58,12 +61,20 @@ class ScannedLog:
     torn: TornBatch | None = None
 
 
-def scan_log(fs: FileSystem, directory: str, folder_id: bytes, segment_bytes: int) -> ScannedLog:
+def scan_log(
+    fs: FileSystem,
+    directory: str,
+    folder_id: bytes,
+    segment_bytes: int,
+    covered: Callable[[], Index],
+) -> ScannedLog:
     """Read all segments in ``directory``, drop an incomplete last batch, and make the rest durable.
+
+    If the disk is nearly full, this removes segments whose entries are all before ``covered()``.
 
     Raises:
         CorruptLog: the log is damaged; no file was changed.
-        DiskFull: there is no space to copy the last segment; nothing was lost.
+        DiskFull: the last segment cannot be written again; nothing was lost.
         DurabilityLost: stop this server.
 
     """
@@ -73,6 +84,8 @@ def scan_log(fs: FileSystem, directory: str, folder_id: bytes, segment_bytes: in
         for position, segment in enumerate(scan.segments):
             _scan_segment(scan, segment, is_first=position == 0)
         _check_begins(scan)
+        if fs.free_bytes(directory) < 2 * segment_bytes:
+            _remove_covered(fs, directory, covered(), scan)
         _make_durable(fs, directory, folder_id, segment_bytes, scan)
     except BaseException:
         for segment in scan.segments:
@@ -185,6 +198,18 @@ def _take_batches(scan: ScannedLog, segment: Segment, data: bytes, *, is_first: 
         run.enter(index, segment)
 
 
+def _remove_covered(fs: FileSystem, directory: str, covered: Index, scan: ScannedLog) -> None:
+    """Keep the last two segments with batches, because the last one may not be durable."""
+    for segment in [each for each in scan.segments if not each.is_empty][:-2]:
+        begins_at = scan.index.first_in_or_after(segment.number + 1)
+        if begins_at > covered or segment is not scan.segments[0]:
+            return
+        scan.segments.pop(0).file.close()
+        scan.index.drop_before(begins_at)
+        fs.unlink(segment.file.path)
+        fs.sync_directory(directory)
+
+
 def _make_durable(
     fs: FileSystem, directory: str, folder_id: bytes, segment_bytes: int, scan: ScannedLog
 ) -> None:
@@ -203,7 +228,14 @@ def _make_durable(
         return
     tail = scan.segments[-1]
     batches = tail.file.pread(tail.end - SEGMENT_HEADER_BYTES, SEGMENT_HEADER_BYTES)
-    tail.file.close()
-    scan.segments[-1] = create_segment(
-        fs, directory, tail.number, folder_id, segment_bytes, batches
-    )
+    try:
+        scan.segments[-1] = create_segment(
+            fs, directory, tail.number, folder_id, segment_bytes, batches
+        )
+    except DiskFull:
+        tail.capacity = tail.file.size()
+        tail.file.pwrite(batches + bytes(tail.capacity - tail.end), SEGMENT_HEADER_BYTES)
+        tail.file.fdatasync()
+        fs.sync_directory(directory)
+    else:
+        tail.file.close()

@@ -19,7 +19,7 @@ explains how incomplete batches are distinguished from damage.
 """
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -30,20 +30,22 @@ from raft_over_libp2p.errors import (
     CorruptLog,
     DiskFull,
     DurabilityLost,
+    FilesLost,
     LocalProtocolError,
     MalformedMessage,
     TooManyOpenFiles,
 )
 from raft_over_libp2p.storage.batch import (
     RECORD_HEADER_BYTES,
+    TRAILER,
     batch_bytes,
     encode_batch,
     has_record,
 )
-from raft_over_libp2p.storage.filesystem import FileSystem, with_patience
+from raft_over_libp2p.storage.filesystem import File, FileSystem, check_place, with_patience
 from raft_over_libp2p.storage.log_scan import TornBatch, scan_log
 from raft_over_libp2p.storage.segment import SEGMENT_HEADER_BYTES, Segment, create_segment
-from raft_over_libp2p.types import CONFIGURATION_TYPES, Index, LogEntry, Term
+from raft_over_libp2p.types import CONFIGURATION_TYPES, NO_INDEX, Index, LogEntry, LogType, Term
 from raft_over_libp2p.wire.log_entry import decode_entry
 
 _MAX_GAP_BYTES: Final = 64
@@ -65,11 +67,12 @@ class SegmentedLog:
 
     The constructor reads the whole log, which takes a few µs per entry. It drops an incomplete last
     batch, see ``torn``, and makes the rest durable. ``segment_bytes`` is the size of new segments.
-    A larger batch gets a larger segment.
+    A larger batch gets a larger segment. ``covered`` returns the index of a verified snapshot; on a full
+    disk, the constructor removes entries before it.
 
     Raises:
         CorruptLog: the log is damaged; nothing was changed.
-        DiskFull: there is no space to copy the last segment; nothing was lost.
+        DiskFull: the last segment cannot be written again; nothing was lost.
         DurabilityLost: stop this server.
 
     """
@@ -81,12 +84,13 @@ class SegmentedLog:
         folder_id: bytes,
         *,
         segment_bytes: int = limits.SEGMENT_BYTES,
+        covered: Callable[[], Index] = lambda: NO_INDEX,
     ) -> None:
         self._fs = fs
         self._directory = directory
         self._folder_id = folder_id
         self._segment_bytes = segment_bytes
-        scan = scan_log(fs, directory, folder_id, segment_bytes)
+        scan = scan_log(fs, directory, folder_id, segment_bytes, covered)
         self.torn: TornBatch | None = scan.torn
         self._segments = {segment.number: segment for segment in scan.segments}
         self._tail = scan.segments[-1]
@@ -121,6 +125,11 @@ class SegmentedLog:
 
     def last_index(self) -> Index:
         return self._index.last
+
+    def entry_sizes(self) -> Sequence[int]:
+        """Return the encoded size of each entry, oldest first."""
+        with self._lock:
+            return self._index.lengths()
 
     def term(self, index: Index) -> Term:
         with self._lock:
@@ -183,10 +192,32 @@ class SegmentedLog:
             if self._spare is None:
                 self._spare = self._create_next(self._segment_bytes)
 
+    def files(self) -> list[File]:
+        """Return the files of the segments, oldest first."""
+        return [segment.file for segment in self._segments.values()]
+
+    def is_overwritten(self) -> bool:
+        """Tell whether one of the newest segments lacks its last batch, as after ``cp`` onto it."""
+        return any(map(_is_overwritten, list(self._segments.values())[-2:]))
+
+    def check_files(self) -> None:
+        """Raise ``FilesLost`` unless a restart would find the log."""
+        for file in self.files():
+            check_place(file)
+        if self.is_overwritten():
+            raise self._overwritten()
+
+    def _overwritten(self) -> FilesLost:
+        return FilesLost(f"{self._directory} was overwritten under the running server")
+
     def close(self) -> None:
         """Close the files; idempotent."""
-        for segment in self._segments.values():
-            segment.file.close()
+        for file in self.files():
+            file.close()
+        self.close_spare()
+
+    def close_spare(self) -> None:
+        """Close the empty segment that would be written next; idempotent."""
         if self._spare is not None:
             self._spare.file.close()
 
@@ -199,7 +230,7 @@ class SegmentedLog:
         size = batch_bytes(entries)
         is_rolling = self._tail.end + size > self._tail.capacity
         if is_rolling:
-            self._roll(size)
+            self._roll(size, entries)
         tail = self._tail
         data, offsets = encode_batch(tail.seed, number, first, entries, is_reset=is_reset)
         try:
@@ -208,6 +239,9 @@ class SegmentedLog:
             self._remains_bytes = size
             raise
         tail.file.fdatasync()
+        check_place(tail.file)
+        if _is_overwritten(tail):
+            raise self._overwritten()
         with self._lock:
             if is_reset:
                 self._index.reset(first)
@@ -233,7 +267,7 @@ class SegmentedLog:
         self._tail.file.fdatasync()
         self._remains_bytes = 0
 
-    def _roll(self, needed: int) -> None:
+    def _roll(self, needed: int, entries: Sequence[LogEntry]) -> None:
         """Continue in the next segment, even if the write to it fails."""
         needed += SEGMENT_HEADER_BYTES
         segment = self._spare
@@ -242,7 +276,13 @@ class SegmentedLog:
                 segment = self._create_next(needed)
             except TooManyOpenFiles as error:
                 raise DiskFull(f"no next segment: {error}") from error
+            except DiskFull:
+                if not entries or any(entry.type is not LogType.NOOP for entry in entries):
+                    raise
+                # A leader's first entry commits the log, so that a snapshot can free it.
+                segment = self._create_next(needed, is_tight=True)
         elif segment.capacity < needed:
+            self._leave_room(needed - segment.capacity)
             segment.file.preallocate(needed)
             segment.capacity = needed
         with self._lock:
@@ -255,12 +295,25 @@ class SegmentedLog:
         with suppress(DiskFull, TooManyOpenFiles):
             self._spare = self._create_next(self._segment_bytes)
 
-    def _create_next(self, needed: int) -> Segment:
-        size = max(self._segment_bytes, needed)
+    def _create_next(self, needed: int, *, is_tight: bool = False) -> Segment:
+        check_place(self._tail.file)  # Otherwise the directory may be that of another log.
+        size = needed if is_tight else max(self._segment_bytes, needed)
+        if not is_tight:
+            self._leave_room(size)
         number = self._tail.number + 1
         return create_segment(self._fs, self._directory, number, self._folder_id, size)
 
+    def _leave_room(self, size_bytes: int) -> None:
+        """Raise ``DiskFull`` before the log takes the last space, which the snapshot that frees it needs."""
+        needed_bytes = size_bytes + self._segment_bytes
+        if (free_bytes := self._fs.free_bytes(self._directory)) < needed_bytes:
+            raise DiskFull(
+                f"no space to extend {self._directory}: {needed_bytes // limits.MIB} MiB are needed, and "
+                f"{free_bytes // limits.MIB} MiB are free. Free some space and try again."
+            )
+
     def _remove_segment(self, number: int, begins_at: Index) -> None:
+        check_place(self._segments[number].file)
         with self._lock:
             segment = self._segments.pop(number)
             self._index.drop_before(begins_at)
@@ -326,3 +379,8 @@ class SegmentedLog:
                 f"the log does not contain entry {index}, only "
                 f"{self._index.first} to {self._index.last}"
             )
+
+
+def _is_overwritten(segment: Segment) -> bool:
+    size = len(TRAILER)
+    return not segment.is_empty and segment.file.pread(size, segment.end - size) != TRAILER

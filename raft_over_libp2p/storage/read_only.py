@@ -9,12 +9,14 @@ these changes stay in memory. The rules are:
 """
 
 import os
+import sys
 from dataclasses import dataclass, field
 
 from raft_over_libp2p.errors import StorageError
 from raft_over_libp2p.storage.filesystem import (
     File,
     Lock,
+    Place,
     RealFileSystem,
     lock_file,
     open_real_file,
@@ -51,6 +53,9 @@ class _MemoryFile:
     def size(self) -> int:
         return max(len(self.contents.data), self.contents.reserved_bytes)
 
+    def place(self) -> Place:
+        return Place.AT_PATH
+
     def close(self) -> None:
         pass
 
@@ -69,6 +74,7 @@ class ReadOnlyFileSystem(RealFileSystem):
     def __init__(self) -> None:
         self._files: dict[str, _Contents] = {}
         self._directories: set[str] = set()
+        self._private: set[str] = set()
         self._hidden: set[str] = set()
         """The paths that are removed, unless they are in ``_files`` or ``_directories``."""
 
@@ -115,7 +121,13 @@ class ReadOnlyFileSystem(RealFileSystem):
     def permissions(self, path: str) -> int:
         if path in self._files:
             return 0o600
-        return 0o700 if path in self._directories else super().permissions(path)
+        return 0o700 if path in self._directories | self._private else super().permissions(path)
+
+    def make_private(self, path: str) -> None:
+        self._private.add(path)
+
+    def free_bytes(self, path: str) -> int:  # noqa: ARG002 - the changes take no space on the disk
+        return sys.maxsize
 
     def take_group_rights(self, path: str) -> None:
         pass

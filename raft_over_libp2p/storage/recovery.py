@@ -23,15 +23,17 @@ A crash always leaves one of the first three cases:
 - An unfinished snapshot has a ``.tmp`` name and is ignored.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from raft_over_libp2p import limits
 from raft_over_libp2p.core.interfaces import ConfigurationCodec, InitialState
 from raft_over_libp2p.core.ready import SnapshotMeta
 from raft_over_libp2p.errors import REJOIN_ADVICE, CorruptLog, MalformedMessage, StorageError
 from raft_over_libp2p.storage.bootstrap import finish_bootstrap
 from raft_over_libp2p.storage.interface import LogStore, Stores
+from raft_over_libp2p.storage.log_store import SegmentedLog
+from raft_over_libp2p.storage.snapshot_store import is_disk_low
 from raft_over_libp2p.types import NO_INDEX, Index, LogEntry
 
 _SAMPLED_ENTRIES: Final = 64
@@ -82,30 +84,34 @@ def load_initial_state(folder: Stores, codec: ConfigurationCodec) -> InitialStat
         if snapshot.term > state.term:
             state = replace(state, term=snapshot.term, vote=None)
             folder.stable.save(state)
-    snapshot_bytes = newest.size_bytes if newest else 0
     return InitialState(
         hard_state=state,
         snapshot=snapshot,
         configuration_entries=configurations,
         applied_index=covered,
-        snapshot_bytes=snapshot_bytes,
-        log_bytes=_bytes_after(log, covered) if snapshot_bytes > limits.SMALL_SNAPSHOT_BYTES else 0,
+        snapshot_bytes=newest.size_bytes if newest else 0,
+        entry_sizes=_entry_sizes(log),
+        is_disk_low=is_disk_low(folder.snapshots),
     )
 
 
 def stored_bytes(stores: Stores) -> int:
     """Estimate the size of the newest snapshot and of the entries after it."""
+    sizes = _entry_sizes(stores.log)
     for newest in stores.snapshots.list():
-        return newest.size_bytes + _bytes_after(stores.log, newest.meta.index)
-    return _bytes_after(stores.log, NO_INDEX)
+        covered = max(newest.meta.index + 1 - stores.log.first_index(), 0)
+        return newest.size_bytes + sum(sizes[covered:])
+    return sum(sizes)
 
 
-def _bytes_after(log: LogStore, covered: Index) -> int:
-    """Estimate the size of the entries after ``covered``, from a sample of them."""
-    indexes = range(max(covered + 1, log.first_index()), log.last_index() + 1)
+def _entry_sizes(log: LogStore) -> Sequence[int]:
+    """Return the size of each entry. For the log of an application, it is the mean of a sample."""
+    if isinstance(log, SegmentedLog):
+        return log.entry_sizes()
+    indexes = range(log.first_index(), log.last_index() + 1)
     sample = indexes[:: len(indexes) // _SAMPLED_ENTRIES + 1]
     sampled_bytes = sum(log.entries(Index(index), Index(index), 0)[0].size for index in sample)
-    return sampled_bytes * len(indexes) // max(len(sample), 1)
+    return [sampled_bytes // max(len(sample), 1)] * len(indexes)
 
 
 def _gap(folder: Stores, snapshot: SnapshotMeta | None) -> StorageError:

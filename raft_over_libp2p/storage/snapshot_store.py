@@ -20,7 +20,8 @@ A snapshot is written in these steps. A crash before step 5 leaves only a ``.tmp
 
 To remove a snapshot, the store first renames its directory back to ``.tmp`` and syncs that, so a
 crash leaves a complete snapshot or none. (Go deletes the files under the final name.) When the
-store is opened, it removes all ``.tmp`` directories.
+store is opened, it removes all ``.tmp`` directories. overlayfs cannot rename a snapshot of its lower
+layer, so that one is deleted as Go does it. A crash may then leave an old snapshot that is unusable.
 
 A snapshot found at start is trusted if its checksum matches, because only synced files get a final
 name. The names themselves may not be durable yet, so the store syncs them before anything relies on
@@ -34,6 +35,7 @@ import re
 import threading
 from collections.abc import Callable
 from contextlib import closing, suppress
+from itertools import dropwhile
 from typing import Final
 
 from fastcrc import crc64
@@ -45,13 +47,20 @@ from raft_over_libp2p.errors import (
     REJOIN_ADVICE,
     CorruptSnapshot,
     DiskFull,
+    DurabilityLost,
     LocalProtocolError,
     MalformedMessage,
     RemoteProtocolError,
     StorageError,
     TooManyOpenFiles,
 )
-from raft_over_libp2p.storage.filesystem import File, FileSystem, read_file, write_file
+from raft_over_libp2p.storage.filesystem import (
+    LOST_AND_FOUND,
+    File,
+    FileSystem,
+    read_file,
+    write_file,
+)
 from raft_over_libp2p.storage.interface import (
     SkippedSnapshot,
     SnapshotInfo,
@@ -65,7 +74,7 @@ from raft_over_libp2p.storage.snapshot_meta import (
     parse_meta,
     with_checksum,
 )
-from raft_over_libp2p.storage.space import check_free_space
+from raft_over_libp2p.storage.space import check_free_space, space_for
 
 SNAPSHOTS_RETAINED: Final = 5
 """IPFS Cluster's ``raft_max_snapshots``."""
@@ -83,7 +92,8 @@ class FileSnapshotStore:
     A thread may write and finish a snapshot while another one uses the store.
 
     The constructor creates the directory if necessary and removes unfinished snapshots, so no other
-    process may write there. ``retain`` is the number of finished snapshots to keep, at least 1.
+    process may write there. ``retain`` is the number of finished snapshots to keep, at least 1. A store that
+    ``holds_newest`` keeps that snapshot open until :meth:`close`, so that it survives its deletion.
 
     Raises:
         DiskFull: there is no space for the directory.
@@ -94,26 +104,67 @@ class FileSnapshotStore:
     state_size_ratio = 0.0
     """The space that the state machine needs on this disk for each byte of a snapshot that it decodes."""
 
-    def __init__(self, fs: FileSystem, folder: str, *, retain: int = SNAPSHOTS_RETAINED) -> None:
+    def __init__(
+        self,
+        fs: FileSystem,
+        folder: str,
+        *,
+        retain: int = SNAPSHOTS_RETAINED,
+        holds_newest: bool = False,
+    ) -> None:
         if retain < 1:
             raise LocalProtocolError(f"cannot retain {retain} snapshots; retain at least 1")
         self._fs = fs
         self._retain = retain
         self._verified: set[str] = set()
         self._is_removing = threading.Lock()
+        self._folder = folder
         self.path = f"{folder}/snapshots"
         self.skipped: tuple[SkippedSnapshot, ...] = ()
-        if not fs.exists(self.path):
-            fs.mkdir(self.path)
-            fs.sync_directory(folder)
+        self._holds_newest = holds_newest
+        self._held: tuple[SnapshotInfo, File] | None = None
+        self._make_directory()
         for name in fs.listdir(self.path):
             if _UNFINISHED.fullmatch(name) and fs.is_directory(f"{self.path}/{name}"):
                 _remove_files(fs, f"{self.path}/{name}")
         fs.sync_directory(self.path)
 
+    def _make_directory(self) -> None:
+        if not self._fs.exists(self.path):
+            self._fs.mkdir(self.path)
+            self._fs.sync_directory(self._folder)
+
     def list(self) -> tuple[SnapshotInfo, ...]:
-        found, self.skipped = list_snapshots(self._fs, self.path)
+        is_there = self._fs.exists(self.path)
+        found, self.skipped = list_snapshots(self._fs, self.path) if is_there else ((), ())
         return found
+
+    def _hold(self, info: SnapshotInfo) -> None:
+        if self._holds_newest and not (self._held and self._held[0] == info):
+            self.close()
+            self._held = info, self._fs.open_file(f"{self._path(info)}/{_STATE_NAME}")
+
+    def has_newest(self) -> bool:
+        """Return False if a file of the newest verified snapshot was deleted. Any thread may call this."""
+        if (held := self._held) is None:
+            return True
+        paths = (f"{self._path(held[0])}/{name}" for name in (_STATE_NAME, _META_NAME))
+        return all(map(self._fs.exists, paths)) or held is not self._held
+
+    def newest_files(self) -> tuple[File, ...]:
+        """Return the open contents of the newest verified snapshot, if there is one."""
+        return self._held[1:] if self._held else ()
+
+    def newest_meta(self) -> dict[str, bytes]:
+        """Return the path and the contents of that snapshot's ``meta.json``."""
+        infos = self._held[:1] if self._held else ()
+        return {f"{self._path(i)}/{_META_NAME}": with_checksum(encode_meta(i)) for i in infos}
+
+    def close(self) -> None:
+        """Close the newest snapshot; idempotent."""
+        held, self._held = self._held, None
+        if held:
+            held[1].close()
 
     def newest(self) -> SnapshotInfo | None:
         """Deprecated: use :meth:`list`."""
@@ -147,6 +198,8 @@ class FileSnapshotStore:
                 continue
             self._verified.add(info.snapshot_id)
             self._fs.sync_directory(path)
+            with self._is_removing:
+                self._hold(info)
             return info
         if self.skipped:
             reasons = "; ".join(f"{each.path}: {each.why}" for each in self.skipped)
@@ -156,7 +209,33 @@ class FileSnapshotStore:
         return None
 
     def open(self, info: SnapshotInfo) -> FileSnapshotReader:
-        return open_snapshot(self._fs, self.path, info)
+        try:
+            return open_snapshot(self._fs, self.path, info)
+        except CorruptSnapshot:
+            self._verified.discard(info.snapshot_id)
+            raise
+
+    def is_disk_low(self) -> bool:
+        """Tell whether the log may lack the space to grow until its next snapshot is due."""
+        needed_bytes = limits.SNAPSHOT_AFTER_LOG_BYTES + limits.RESERVED_DISK_BYTES
+        return self._fs.free_bytes(self._folder) < needed_bytes
+
+    def make_room(self) -> None:
+        """Remove the oldest snapshots until another one fits, but none if that would be in vain.
+
+        The newest verified snapshot stays, and so do all newer ones.
+        """
+        with self._is_removing:
+            stored = self.list()
+            older = list(dropwhile(lambda each: each.snapshot_id not in self._verified, stored))[1:]
+            if not older:
+                return
+            # The state may have grown.
+            needed_bytes = space_for(stored[0].size_bytes * 5 // 4 + limits.KIB)
+            most_bytes = self._fs.free_bytes(self.path) + sum(each.size_bytes for each in older)
+            while older and self._fs.free_bytes(self.path) < needed_bytes <= most_bytes:
+                self._remove(older.pop())
+                self._fs.sync_directory(self.path)  # A journal may free the space only then.
 
     def check_space(self, size_bytes: int, *, is_decoded: bool, is_stored: bool = False) -> None:
         """Raise ``DiskFull`` unless a snapshot fits, and with ``is_decoded`` also its state.
@@ -168,9 +247,11 @@ class FileSnapshotStore:
         if is_decoded and self.state_size_ratio:
             purpose = f"the database of {purpose}" if is_stored else f"{purpose} and its database"
             needed_bytes += int(size_bytes * self.state_size_ratio)
+        self._make_directory()
         check_free_space(self._fs, self.path, needed_bytes, purpose)
 
     def create(self, meta: SnapshotMeta, unix_ms: int) -> FileSnapshotSink:
+        self._make_directory()  # Somebody may have deleted it to free space.
         while True:
             snapshot_id = f"{meta.term}-{meta.index}-{unix_ms}"
             path = f"{self.path}/{snapshot_id}"
@@ -180,19 +261,29 @@ class FileSnapshotStore:
         return FileSnapshotSink(self._fs, self.path, snapshot_id, meta, self._finished)
 
     def _finished(self, info: SnapshotInfo) -> None:
-        """Remove the oldest snapshots beyond ``retain``, now that ``info`` is durable."""
+        """Remove the oldest snapshots beyond ``retain``, and a damaged one that ``info`` replaces."""
         self._verified.add(info.snapshot_id)
         # This must not fail a snapshot that is durable. The next snapshot tries again.
         with self._is_removing, suppress(DiskFull, TooManyOpenFiles):
-            for old in self.list()[self._retain :]:
-                if old != info:  # An installed snapshot may sort before those that it replaces.
+            stored = self.list()
+            self._hold(next((each for each in stored if each.snapshot_id in self._verified), info))
+            for position, old in enumerate(stored):
+                is_replaced = old.meta == info.meta and old.snapshot_id not in self._verified
+                # An installed snapshot may sort before those that it replaces.
+                if old != info and (position >= self._retain or is_replaced):
                     self._remove(old)
 
     def _remove(self, info: SnapshotInfo) -> None:
         path = self._path(info)
-        self._fs.rename(path, path + _TMP_SUFFIX)
-        self._fs.sync_directory(self.path)
-        _remove_files(self._fs, path + _TMP_SUFFIX)
+        try:
+            self._fs.rename(path, path + _TMP_SUFFIX)
+        except DiskFull, TooManyOpenFiles, DurabilityLost:
+            raise
+        except StorageError:
+            _remove_files(self._fs, path)
+        else:
+            self._fs.sync_directory(self.path)
+            _remove_files(self._fs, path + _TMP_SUFFIX)
         self._verified.discard(info.snapshot_id)
 
     def _path(self, info: SnapshotInfo) -> str:
@@ -346,6 +437,11 @@ def check_snapshot_space(
         store.check_space(size_bytes, is_decoded=is_decoded, is_stored=is_stored)
 
 
+def is_disk_low(store: SnapshotStore) -> bool:
+    """Call :meth:`FileSnapshotStore.is_disk_low`. Other stores do not tell."""
+    return isinstance(store, FileSnapshotStore) and store.is_disk_low()
+
+
 def list_snapshots(
     fs: FileSystem, directory: str
 ) -> tuple[tuple[SnapshotInfo, ...], tuple[SkippedSnapshot, ...]]:
@@ -357,7 +453,7 @@ def list_snapshots(
     skipped: list[SkippedSnapshot] = []
     for name in fs.listdir(directory):
         path = f"{directory}/{name}"
-        if name.endswith(_TMP_SUFFIX) or not fs.is_directory(path):
+        if name.endswith(_TMP_SUFFIX) or name == LOST_AND_FOUND or not fs.is_directory(path):
             continue
         try:
             found.append(_read_info(fs, path, name))

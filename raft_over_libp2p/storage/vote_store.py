@@ -34,11 +34,13 @@ from raft_over_libp2p.errors import (
     CorruptLog,
     DiskFull,
     DurabilityLost,
+    FilesLost,
     LocalProtocolError,
     StorageError,
 )
 from raft_over_libp2p.storage.filesystem import (
     FileSystem,
+    check_place,
     read_file,
     replace_file,
     with_patience,
@@ -86,7 +88,7 @@ class VoteStore:
         self._has_torn_slot = False
         self._saved = _read(fs, self.path)
         _write_file(fs, self.path, self._saved)
-        self._file = fs.open_file(self.path)
+        self.file = fs.open_file(self.path)
 
     @staticmethod
     def create(fs: FileSystem, directory: str) -> None:
@@ -126,15 +128,31 @@ class VoteStore:
             # The slot may have only one intact copy. A crash during another write to it could
             # damage that one too.
             with_patience(partial(_write_file, self._fs, self.path, saved))
-            self._file.close()
-            self._file = with_patience(partial(self._fs.open_file, self.path))
+            self.file.close()
+            self.file = with_patience(partial(self._fs.open_file, self.path))
             self._has_torn_slot = False
             return
-        self._file.pwrite(_encode(saved), saved.sequence % 2 * _SLOT_BYTES)
-        self._file.fdatasync()
+        self.file.pwrite(_encode(saved), saved.sequence % 2 * _SLOT_BYTES)
+        self.file.fdatasync()
+        check_place(self.file)
+
+    def is_overwritten(self) -> bool:
+        """Tell whether the file lacks the latest record, as after ``cp`` onto it."""
+        return _encode(self._saved)[:_COPY_BYTES] not in self.file.pread(_FILE_BYTES, 0)
+
+    def check_file(self) -> None:
+        """Raise ``FilesLost`` unless a restart would find the term and the vote."""
+        check_place(self.file)
+        if self.is_overwritten():
+            raise FilesLost(f"{self.path} was overwritten under the running server")
+
+    def rewrite(self) -> None:
+        """Save the same state again, into a new file."""
+        self._has_torn_slot = True
+        self.save(self._saved.state)
 
     def close(self) -> None:
-        self._file.close()
+        self.file.close()
 
 
 def _encode(saved: _Saved) -> bytes:

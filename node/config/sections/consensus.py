@@ -98,7 +98,7 @@ RAFT: Final = Component(
             "trailing_logs",
             10240,
             "Entries that stay in the log after a snapshot. A member that lags by more gets the "
-            "snapshot.",
+            "snapshot. Fewer stay if they exceed 20 MiB, the snapshot's size, and 2 KiB times this.",
         ),
         _raft_duration(
             "snapshot_interval",
@@ -109,7 +109,8 @@ RAFT: Final = Component(
             "snapshot_threshold",
             8192,
             "A snapshot is due when this many entries were applied since the last one. After one "
-            "above 16 MiB, the log must also have grown by a 16th of its size.",
+            "above 16 MiB, the log must also have grown by a 16th of its size. It is due at once when the "
+            "new entries exceed 64 MiB, twice the last snapshot, and 2 KiB times this.",
         ),
         *with_effect(
             Effect.IGNORED,

@@ -128,6 +128,7 @@ PUBLIC = {
         "DataFolder",
         "DiskFull",
         "DurabilityLost",
+        "FilesLost",
         "Durations",
         "ForwardingUnsupported",
         "InconsistentState",

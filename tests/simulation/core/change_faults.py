@@ -89,14 +89,14 @@ CHANGE_FAULTS = (
     # Snapshots.
     fault_of(
         "a snapshot without its configuration",
-        "snapshot_policy:SnapshotPolicy.take",
+        "snapshot_policy:SnapshotPolicy.describe_applied",
         "configuration=placed.configuration,",
         "configuration=type(placed.configuration)(),",
         "a snapshot carries its configuration",
     ),
     fault_of(
         "a snapshot with a configuration newer than its index",
-        "snapshot_policy:SnapshotPolicy.take",
+        "snapshot_policy:SnapshotPolicy.describe_applied",
         "placed = state.membership.applied\n"
         '    invariant(placed.index <= index, "a snapshot\'s configuration is not newer than it is")',
         "placed = state.membership.latest",
@@ -180,9 +180,9 @@ CHANGE_FAULTS = (
     fault_of(
         "compaction before the snapshot is durable",
         "snapshot_policy:SnapshotPolicy.take",
-        "self._taking = ready.take_snapshot = SnapshotMeta(",
-        "state.log.cover(index, term)\n    self._compact(None)\n"
-        "    self._taking = ready.take_snapshot = SnapshotMeta(",
+        "self._has_failed = False",
+        "state.log.cover(state.applied_index, state.log.term(state.applied_index))\n"
+        "        self._compact(None)",
         "compaction behind a snapshot",
         first_seed=4,
     ),

@@ -35,17 +35,17 @@ STORAGE_FAULTS = (
     _fault(
         "the vote is not synced",
         "vote_store:VoteStore._write",
-        "    self._file.fdatasync()\n",
+        "    self.file.fdatasync()\n",
         "",
     ),
     _fault(
         "vote and term are two writes",
         "vote_store:VoteStore._write",
-        "    self._file.pwrite(_encode(saved)",
+        "    self.file.pwrite(_encode(saved)",
         "    half = _Saved(saved.sequence, HardState(saved.state.term), saved.durable_batch)\n"
-        "    self._file.pwrite(_encode(half), saved.sequence % 2 * _SLOT_BYTES)\n"
-        "    self._file.fdatasync()\n"
-        "    self._file.pwrite(_encode(saved)",
+        "    self.file.pwrite(_encode(half), saved.sequence % 2 * _SLOT_BYTES)\n"
+        "    self.file.fdatasync()\n"
+        "    self.file.pwrite(_encode(saved)",
     ),
     _fault(
         "a snapshot gets its name before it is synced",

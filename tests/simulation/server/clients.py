@@ -38,7 +38,7 @@ async def call(
     if process.has_crashed:
         return OutcomeUnknown("the server crashed")
     taken_s = trio.current_time() - begun
-    shown = [arg for arg in args if not callable(arg)]
+    shown = [str(arg).strip() for arg in args if not callable(arg)]
     result = type(outcome).__name__ if isinstance(outcome, Exception) else "done"
     journal.note(server.id, f"{name} {result}", f"{shown} after {taken_s:.3f} s: {outcome!s:.400}")
     message = f"{name} on {server.id} took {taken_s:.3f} s of {timeout_s} s"
@@ -47,7 +47,9 @@ async def call(
     return outcome
 
 
-async def write(process: Process, name: str = "propose", **limits: float) -> bool:
+async def write(
+    process: Process, name: str = "propose", size_bytes: int = 0, **limits: float
+) -> bool:
     server, history = process.server, process.history
     value = server.cluster.rng.getrandbits(48)
     history.proposed.add(value)
@@ -55,7 +57,8 @@ async def write(process: Process, name: str = "propose", **limits: float) -> boo
     if name == "propose_if":
         history.conditions[value] = len(process.ledger.values)
         condition = [b"%d" % history.conditions[value]]
-    outcome = await call(process, name, value, *condition, **limits)
+    op = str(value).ljust(size_bytes) if size_bytes else value
+    outcome = await call(process, name, op, *condition, **limits)
     if isinstance(outcome, NOT_DONE):
         history.refused(value)
     elif outcome is None:

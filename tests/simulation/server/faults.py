@@ -6,7 +6,7 @@ from functools import partial
 from raft_over_libp2p import RaftConfig
 from tests.simulation.core.faults import Fault, fault_of
 from tests.simulation.core.slow_disk_faults import IMPATIENT_LEADER, STUBBORN_LEADER
-from tests.simulation.server import bursts, forks
+from tests.simulation.server import bursts, forks, lost_files, small_disks
 from tests.simulation.server.seeds import run_seed
 
 _fault = partial(fault_of, package="raft_over_libp2p")
@@ -25,6 +25,8 @@ _KEY_ONLY = {"member_file_survives": 0}
 _RECOVERED = {"size": 5, "faults_s": 0, "recoveries": 1}
 _FORKED = _world("crash", faults_s=0, forks=True)
 _BURSTS = _world("crash", faults_s=0, bursts=True, delay_s=0.002, disk_s=0)
+_LOST_FILES = _world("crash", faults_s=0, lost_files=True)
+_SMALL_DISKS = _world("crash", faults_s=0, small_disks=True, raft=RaftConfig())
 _SLOW_CATCH_UP = {
     "delay_s": 0.025,
     "raft": RaftConfig(max_append_entries=1, max_inflight_appends=1),
@@ -369,6 +371,38 @@ FAULTS = (
         "driver.synced_with = driver.published.leader_changed\n    while False:",
         "a restart removes nothing",
         world=_world("crash"),
+    ),
+    _fault(
+        "a write to a deleted file is acknowledged",
+        "storage.log_store:SegmentedLog._append_batch",
+        "check_place(tail.file)",
+        "pass",
+        lost_files.UNACKNOWLEDGED,
+        world=_LOST_FILES,
+    ),
+    _fault(
+        "an idle server does not look at its files",
+        "raft.driver:Driver._take_input",
+        "self.files.check_if_due(now)",
+        "self.files.check_at = math.inf",
+        lost_files.KEPT,
+        world=_LOST_FILES,
+    ),
+    _fault(
+        "a lost snapshot is not replaced",
+        "core.snapshot_policy:SnapshotPolicy.bound_log",
+        "self._is_lost or ",
+        "",
+        "no server fails",
+        world=_LOST_FILES,
+    ),
+    _fault(
+        "trailing entries count only by their number",
+        "core.snapshot_policy:SnapshotPolicy._compact",
+        "log.last_before_tail(trailing_bytes)",
+        "0",
+        small_disks.BOUNDED,
+        world=_SMALL_DISKS,
     ),
 )
 

@@ -18,8 +18,9 @@ class Ledger:
         self.values: tuple[int, ...] = ()
         self._report = report
 
-    def apply(self, op: int, _now_s: float) -> int:
-        self.adopt((*self.values, op))
+    def apply(self, op: int | str, _now_s: float) -> int:
+        """A large operation is its number followed by spaces."""
+        self.adopt((*self.values, int(op)))
         return len(self.values)
 
     def has_length(self, unapplied, _ops, conditions) -> bool:

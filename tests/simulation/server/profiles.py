@@ -59,6 +59,10 @@ class Profile:
     """Whether the operator removes voters at the end, while others are dead."""
     slow_disks: bool = False
     """Whether the disks become slow at the end, and then hang."""
+    lost_files: bool = False
+    """Whether files are deleted under the running servers at the end."""
+    small_disks: bool = False
+    """Whether the limits of the log are a thousandth, and large operations fill the disks at the end."""
     bursts: bool = False
     """Whether clients write without a pause, also at the end, while followers stall."""
     old_every: int = 0

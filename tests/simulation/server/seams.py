@@ -27,6 +27,16 @@ from tests.support.raft.fake_filesystem import FakeFileSystem
 CURRENT_HOST: ContextVar[Host] = ContextVar("host")
 """The host of the process to which the current task belongs."""
 _SEGMENT_BYTES = 2048
+SCALED_LIMITS = {"SEGMENT_BYTES": 16 * limits.KIB} | {
+    name: getattr(limits, name) // limits.KIB
+    for name in (
+        "SNAPSHOT_AFTER_LOG_BYTES",
+        "TRAILING_LOG_BYTES",
+        "TRAILING_LOG_BYTES_IF_FULL",
+        "LOG_BYTES_PER_SETTING_ENTRY",
+        "RESERVED_DISK_BYTES",
+    )
+}
 
 
 class Network(MemoryNetwork):
@@ -177,7 +187,7 @@ class _JournalHandler(logging.Handler):
 
 def open_data_folder(files: FakeFileSystem, path, server_id: ServerID, rng: Random) -> DataFolder:
     return DataFolder.open(
-        path, server_id, fs=files, segment_bytes=_SEGMENT_BYTES, entropy=rng.randbytes
+        path, server_id, fs=files, segment_bytes=limits.SEGMENT_BYTES, entropy=rng.randbytes
     )
 
 
@@ -221,6 +231,8 @@ def replaced(rng: Random, profile: Profile, journal: Journal) -> Iterator[None]:
     with ExitStack() as stack:
         for name, stand_in in in_library.items():
             stack.enter_context(patch(f"raft_over_libp2p.{name}", stand_in))
+        scaled = SCALED_LIMITS if profile.small_disks else {"SEGMENT_BYTES": _SEGMENT_BYTES}
+        stack.enter_context(patch.multiple(limits, **scaled))
         stack.enter_context(patch("trio.to_thread.run_sync", run_sync))
         # trio has these two names for Hypothesis, which needs a repeatable order of tasks, too.
         scheduler = {"_ALLOW_DETERMINISTIC_SCHEDULING": True, "_r": Random(rng.random())}

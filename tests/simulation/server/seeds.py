@@ -15,12 +15,14 @@ from tests.simulation.server.bursts import stall_followers
 from tests.simulation.server.cluster import Cluster
 from tests.simulation.server.forks import fork
 from tests.simulation.server.journal import IDS, Journal
+from tests.simulation.server.lost_files import delete_files
 from tests.simulation.server.nemesis import Nemesis
 from tests.simulation.server.profiles import Profile
 from tests.simulation.server.recoveries import let_logs_differ, recover
 from tests.simulation.server.server import STOPS, Server
 from tests.simulation.server.shrinking import shrink
 from tests.simulation.server.slow_disks import slow_down
+from tests.simulation.server.small_disks import fill_disks
 
 _RECOVERY_S = 90
 _IDLE_S = 6
@@ -32,7 +34,7 @@ def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journ
     """Return the journal of ``seed``.
 
     ``fixed`` replaces fields of its profile. Without that, odd seeds draw operations, too. Every fourth seed
-    ends with slow disks, and every third has bursts.
+    ends with slow disks, and every third has bursts. Of five seeds, one loses files, and one has small disks.
     """
     rng, journal = Random(seed), Journal(has_messages=has_messages)
     profile = replace(Profile.draw(rng), **fixed)
@@ -46,6 +48,8 @@ def run_seed(seed: int, *, has_messages: bool = False, **fixed: object) -> Journ
         profile = replace(
             profile, bursts=not profile.timeout_spread, old_every=(0, 0, 2)[seed // 3 % 3]
         )
+    if seed % 5 in {1, 3} and not fixed:
+        profile = replace(profile, lost_files=seed % 5 == 1, small_disks=seed % 5 == 3)
     with seams.replaced(rng, profile, journal):
         trio.run(_run, rng, journal, profile, clock=trio.testing.MockClock(autojump_threshold=0))
     return journal
@@ -76,6 +80,14 @@ async def _run(rng: Random, journal: Journal, profile: Profile) -> None:
             if profile.slow_disks:
                 await slow_down(cluster)
                 await _await_recovery(cluster)
+            for _ in range(3 * profile.lost_files):
+                await delete_files(cluster)
+                await _await_recovery(cluster)
+            if profile.small_disks:
+                await fill_disks(cluster)
+                await _await_recovery(cluster)
+                for server in cluster.servers:
+                    server.files.capacity_bytes = None
             if profile.shrinks:
                 await shrink(cluster)
                 async with _running(operator.run):

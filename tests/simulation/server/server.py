@@ -10,6 +10,7 @@ import trio
 
 from raft_over_libp2p import ClusterExists, Configuration, DiskFull, LogForked, Raft, ServerID
 from raft_over_libp2p.core.membership import PlacedConfiguration
+from raft_over_libp2p.errors import FilesLost
 from raft_over_libp2p.storage.cluster_store import ClusterFiles, ClusterRecord
 from raft_over_libp2p.storage.filesystem import read_file, replace_file
 from tests.simulation.server.history import History, Ledger
@@ -95,8 +96,13 @@ class Process:
         if isinstance(error, ClusterExists):
             self._journal.check(server.has_lost, "no false loss", f"{server.id}: {error}")
             server.refusal = str(error)
-        elif isinstance(error, LogForked) and server.is_witness:
+        elif (isinstance(error, LogForked) and server.is_witness) or (
+            "contains a cluster of one" in str(error) and server.is_foreign
+        ):
             server.refusal = str(error)
+        elif isinstance(error, FilesLost):
+            is_expected = server.may_lack_files and "can start on them" in str(error)
+            self._journal.check(is_expected, "no server fails", f"{server.id}: {error}")
         elif not isinstance(error, DiskFull) or (self.raft and self.raft.last_index > 1):
             self._journal.fail("no server fails", "".join(traceback.format_exception(error)))
 
@@ -134,6 +140,8 @@ class Server:
         """The history of the cluster to which the folder belongs."""
         self.foreign_until = -math.inf
         self.is_second_cluster = False
+        self.may_lack_files = False
+        """Whether files were deleted under its process."""
         self.is_witness = False
         """Whether the other servers were restored from older images of their disks."""
         self.was_retired_early = False

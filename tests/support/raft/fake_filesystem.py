@@ -27,6 +27,7 @@ from raft_over_libp2p.errors import (
     StorageError,
     TooManyOpenFiles,
 )
+from raft_over_libp2p.storage.filesystem import Place
 
 _ALL_TEAR_POINTS_UP_TO: Final = 24
 _SECTOR: Final = 512
@@ -151,7 +152,7 @@ class FakeFileSystem:
         self.refused_opens: set[int] = set()
         self.after_change: Callable[[], None] | None = None
         self._root = _Directory()
-        self._locks: set[tuple[str, bool]] = set()
+        self._locks: set[tuple[object, bool]] = set()
 
     def open_file(self, path: str, *, create: bool = False) -> _FakeFile:
         self._take_descriptor(path)
@@ -205,6 +206,9 @@ class FakeFileSystem:
     def is_directory(self, path: str) -> bool:
         return isinstance(self._find(path), _Directory)
 
+    def make_private(self, path: str) -> None:
+        self._directory(path).permissions &= ~0o007
+
     def take_group_rights(self, path: str) -> None:
         if isinstance(found := self._find(path), _Directory):
             found.permissions &= ~0o070
@@ -232,7 +236,7 @@ class FakeFileSystem:
     def lock(self, path: str, *, across_programs: bool = False) -> _FakeLock:
         if not self.exists(path):
             self.open_file(path, create=True)
-        key = (path, across_programs)
+        key = (self._find(path), across_programs)
         if key in self._locks:
             raise DataDirLocked(f"{path} is locked")
         self._locks.add(key)
@@ -287,6 +291,12 @@ class FakeFileSystem:
             files = {id(i): list(itertools.islice(rest, len(i.pending))) for i in inodes}
             names = {id(d): list(itertools.islice(rest, len(d.pending))) for d in directories}
             yield self._image(files, names)
+
+    def delete(self, path: str) -> None:
+        """Remove a file or a whole directory durably, as another program may. Open files stay usable."""
+        directory, name = self._parent(path)
+        directory.change(_Relink(name, None, None))
+        directory.sync()
 
     def flip_bit(self, path: str, offset: int, bit: int = 0) -> None:
         """Invert a bit in a file, like a faulty disk."""
@@ -441,7 +451,7 @@ def _outcomes(change: _Change) -> Sequence[_Change | None]:
 
 
 class _FakeLock:
-    def __init__(self, locks: set[tuple[str, bool]], key: tuple[str, bool]) -> None:
+    def __init__(self, locks: set[tuple[object, bool]], key: tuple[object, bool]) -> None:
         self._locks = locks
         self._key = key
 
@@ -485,6 +495,13 @@ class _FakeFile:
     def size(self) -> int:
         self._check_open()
         return len(self.inode.seen)
+
+    def place(self) -> Place:
+        found = self._files._find(self.path)
+        if found is self.inode:
+            return Place.AT_PATH
+        is_named = found is not None or self.inode in self._files._inodes()
+        return Place.ELSEWHERE if is_named else Place.NOWHERE
 
     def close(self) -> None:
         self._is_closed = True

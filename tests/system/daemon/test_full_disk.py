@@ -16,7 +16,9 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="mounts a small file system"),
 ]
 
-MOUNT = 'mkdir -p "$0" && mount -t tmpfs -o size=200m,mode=0700 none "$0" && exec "$@"'
+MOUNT = 'mkdir -p "$0" && mount -t tmpfs -o size=200m,mode=0755 none "$0"'
+MOUNT += ' && mkdir "$0/lost+found" && exec "$@"'
+"""Runs a command on a new volume."""
 
 
 def start_on_small_disk(daemon: Daemon, folder: str) -> None:

@@ -1,6 +1,7 @@
 """Daemons that lose their Raft folder, and the commands that their messages name."""
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from tests.support.long_cases import first_in_ci
 from tests.support.node.fakes import CID_V0
 from tests.support.processes.daemons import Daemon, made_peers, pins_of
-from tests.system.daemon.steps import lose
+from tests.system.daemon.steps import lose, pin_large
 
 pytestmark = pytest.mark.timeout(180)
 
@@ -121,3 +122,18 @@ def test_peer_of_an_earlier_release_notices_its_loss_and_returns_without_its_fir
         lost.wait_for("votes after")
         assert "the removal of this peer is committed" in lost.said()
         assert {CID_V0} == pins_of(lost) == pins_of(second)
+
+
+def test_sole_peer_keeps_its_pins_when_its_folder_is_deleted_under_it(tmp_path: Path) -> None:
+    with made_peers(tmp_path) as [daemon]:
+        start_with_a_pin([daemon], joins=False)
+
+        shutil.rmtree(daemon.folder / "raft")
+
+        daemon.wait_for("It has written them again")
+        daemon.wait_until(lambda status: status["leader"] and status["pins"] == 1)
+        with daemon.http() as http:
+            assert 200 == pin_large(http, 1)[1]
+        daemon.kill()
+        daemon.start()
+        daemon.wait_until(lambda status: status["pins"] == 2)

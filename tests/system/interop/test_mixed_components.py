@@ -19,6 +19,7 @@ from tests.support.processes.peer_process import (
     id_of,
     introduce,
 )
+from tests.support.waiting import eventually
 from tests.system.interop.cluster import (
     Language,
     Launch,
@@ -238,3 +239,22 @@ async def test_under_a_python_leader_no_field_of_one_pin_leaks_into_the_next(
         pinsets = await _pinsets(peers)
         assert dict.fromkeys(pinsets, pinsets[leader.name]) == pinsets
         assert b"with every field".hex() not in pinsets[go.name][_REMOVED]
+
+
+async def test_a_go_member_catches_up_after_a_compaction_by_bytes(launch: Launch) -> None:
+    """With the default settings, neither the time nor the number of entries asks for a snapshot."""
+    peers = await start_cluster(launch, ["python", "python", "go"], _OPTIONS)
+    leader, *followers = peers = await led_by("python", peers)
+    (absent,) = [peer for peer in peers if language_of(peer) == "go"]
+    await absent.kill()
+
+    for number in range(90):
+        large = {"metadata": {"text": str(number) + "x" * 900_000}}
+        await leader.ask("log_pin", pin=_pin(_KEPT, "large") | large)
+    await eventually(lambda: leader.dump(last=2), lambda first_entries: not first_entries)
+    await absent.start()
+    await introduce(peers)
+
+    await _sync(leader, followers)
+    pinsets = await _pinsets(peers)
+    assert dict.fromkeys(pinsets, pinsets[leader.name]) == pinsets

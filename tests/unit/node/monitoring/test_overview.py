@@ -34,7 +34,7 @@ from tests.support.node.fakes import (
     FakeTracker,
     fake_overview,
 )
-from tests.support.node.world import PEERS, World, a_world, three_peers
+from tests.support.node.world import PEERS, World, a_world, pin, three_peers
 from tests.support.waiting import eventually
 from tests.unit.node.monitoring.named_events import named_events
 
@@ -137,6 +137,21 @@ async def test_survivor_that_waits_names_the_voter_and_reports_no_election() -> 
         body["problems"],
         body["may_fail"],
     )
+
+
+async def test_voter_that_gets_no_entries_is_no_reserve(autojump_clock) -> None:
+    async with gathering() as overviews:
+        world = overviews.world
+        leader, stuck = world.leader, world.followers[0]
+        await overviews.until(leader.peer_id, lambda body: body["may_fail"] == 1)
+        # The member answers heartbeats and reports no fault, like one that waits for a snapshot.
+        stuck.raft._driver.core._state.is_disk_full = True
+        await leader.log_pin(pin("a"))
+        await trio.sleep(1)
+
+        body = await overviews.by_peer[leader.peer_id].gather()
+
+    assert 0 == body["may_fail"]
 
 
 @pytest.mark.parametrize(("write_s", "may_fail"), [(1.5, 1), (8, 0)])

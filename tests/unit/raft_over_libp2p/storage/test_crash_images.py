@@ -12,7 +12,7 @@ import pytest
 
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.errors import CorruptLog, DurabilityLost
-from raft_over_libp2p.storage import batch, log_scan, vote_store
+from raft_over_libp2p.storage import batch, log_scan, log_store, vote_store
 from raft_over_libp2p.storage.log_store import SegmentedLog
 from raft_over_libp2p.storage.vote_store import VoteStore
 from raft_over_libp2p.types import Configuration, Index, LogEntry, LogType, ServerID, Term
@@ -341,7 +341,8 @@ def test_start_without_a_sync_of_the_log_is_caught(monkeypatch: pytest.MonkeyPat
 @pytest.mark.slow
 def test_a_batch_without_its_trailer_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """If the trailer is zeros, a batch whose write failed on a full disk can look complete."""
-    monkeypatch.setattr(batch, "_TRAILER", bytes(4))
+    for module in (batch, log_store):
+        monkeypatch.setattr(module, "TRAILER", bytes(4))
     world = CrashWorld()
     world.append(1, 1)
     size = batch.batch_bytes(entries(2, 2, 2, size=40))

@@ -9,6 +9,7 @@ import pytest
 from raft_over_libp2p.core.ready import HardState
 from raft_over_libp2p.errors import CorruptLog, DataDirLocked, DiskFull, StorageError
 from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.types import Configuration, Index, LogType, ServerID, Term
 from raft_over_libp2p.wire.configuration import GoConfigurationCodec
 from tests.support.raft.disks import Disk
@@ -22,6 +23,7 @@ MEMBERS = Configuration.of_voters(ME, OTHER)
 HOLDER = """
 import sys
 from raft_over_libp2p.storage.data_folder import DataFolder
+from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.types import ServerID
 with DataFolder.open(sys.argv[1], ServerID(sys.argv[2]), segment_bytes=4096):
     print("open", flush=True)
@@ -142,8 +144,30 @@ def test_a_folder_that_lost_its_format_file_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("mode", [0o755, 0o701, 0o777])
-def test_a_folder_open_to_others_is_refused(tmp_path: Path, mode: int) -> None:
-    (tmp_path / "raft").mkdir()
+def test_a_new_volume_is_made_private_and_used(tmp_path: Path, mode: int) -> None:
+    (tmp_path / "raft" / "lost+found").mkdir(parents=True)
+    (tmp_path / "raft").chmod(mode)
+    with DataFolder.open(tmp_path / "raft", ME) as folder:
+        folder.bootstrap(MEMBERS, CODEC)
+    (tmp_path / "raft" / "snapshots" / "lost+found").mkdir()
+    with DataFolder.open(tmp_path / "raft", ME) as folder:
+        assert (1, None) == (folder.log.last_index(), folder.snapshots.newest_restorable())
+    assert not (tmp_path / "raft").stat().st_mode & 0o077
+
+
+def test_a_readable_volume_of_another_owner_is_used(tmp_path: Path, monkeypatch) -> None:
+    """Kubernetes gives a pod such a volume."""
+    monkeypatch.setattr(RealFileSystem, "make_private", lambda *_: None)
+    monkeypatch.setattr(RealFileSystem, "take_group_rights", lambda *_: None)
+    tmp_path.chmod(0o775)
+    for _ in range(2):
+        DataFolder.open(tmp_path, ME).close()
+    assert not [path for path in tmp_path.rglob("*") if path.stat().st_mode & 0o077]
+
+
+@pytest.mark.parametrize("mode", [0o702, 0o777])
+def test_a_folder_that_others_can_write_to_is_refused(tmp_path: Path, mode: int) -> None:
+    DataFolder.open(tmp_path / "raft", ME).close()
     (tmp_path / "raft").chmod(mode)
     with pytest.raises(StorageError, match=f"chmod 700 {tmp_path}/raft"):
         DataFolder.open(tmp_path / "raft", ME)

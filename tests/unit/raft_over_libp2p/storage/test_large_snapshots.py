@@ -89,4 +89,5 @@ def test_a_restart_knows_how_much_the_log_has_grown_since_the_snapshot() -> None
         folder.log.write(None, entries)
         write_snapshot(folder.snapshots, meta(50), [bytes(20 * KIB)], 1)
         initial = load_initial_state(folder, GoConfigurationCodec())
-    assert (initial.snapshot_bytes, initial.log_bytes) == (20 * KIB, 250 * entries[-1].size)
+    assert initial.snapshot_bytes == 20 * KIB
+    assert list(initial.entry_sizes) == [len(each.encoded) for each in entries]

@@ -323,7 +323,8 @@ class TestFaults:
             self.fs.full_writes, self.fs.partial_bytes = {self.fs.writes + 1}, written - missing
             with pytest.raises(DiskFull):
                 log.write(None, made)
-            assert entries(1, 1) == content(open_log(self.disk))
+            log = open_log(self.disk)
+            assert entries(1, 1) == content(log)
 
     def test_a_full_disk_does_not_hinder_a_log_with_room_in_its_segment(self) -> None:
         log = open_log(self.disk)

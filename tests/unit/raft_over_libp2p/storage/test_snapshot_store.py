@@ -1,6 +1,8 @@
 """The contract of ``SnapshotStore``, Go's snapshots, damaged snapshots, and simulated faults."""
 
 import base64
+import errno
+import os
 import threading
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +20,7 @@ from raft_over_libp2p.errors import (
     StorageError,
     TooManyOpenFiles,
 )
+from raft_over_libp2p.raft.snapshots import write_snapshot
 from raft_over_libp2p.storage import snapshot_store
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.storage.interface import SnapshotInfo, SnapshotStore
@@ -577,3 +580,21 @@ def test_two_threads_may_finish_snapshots_at_the_same_time(
 
     assert [] == errors
     assert [3] == [info.meta.index for info in list_snapshots()]
+
+
+def test_an_old_snapshot_is_removed_where_a_folder_cannot_be_renamed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """overlayfs refuses to rename a folder of its lower layer."""
+    store = FileSnapshotStore(RealFileSystem(), str(tmp_path), retain=1)
+    lower, rename = write_snapshot(store, meta(1), [b"old"], 1), os.rename
+
+    def rename_upper(old: str, new: str) -> None:
+        if old.endswith(lower.snapshot_id):
+            raise OSError(errno.EXDEV, os.strerror(errno.EXDEV))
+        rename(old, new)
+
+    monkeypatch.setattr(os, "rename", rename_upper)
+    new = write_snapshot(store, meta(2), [b"new"], 2)
+
+    assert [new.snapshot_id] == [path.name for path in (tmp_path / "snapshots").iterdir()]

@@ -1,0 +1,148 @@
+"""Notice that the files of a running server are gone, and keep what the server still has.
+
+An open file can be written and synced after its name is gone, but a restart cannot find it. So the log
+and the vote check their file after each sync, and :func:`check_files` checks the others once a second.
+The server then stops with ``FilesLost``. Its files are still open, so :func:`rescue` can copy them.
+
+Invariants:
+
+1. A write is reported as durable only if its file was in place after the sync.
+2. A rescue replaces and removes no file.
+3. Deleted files return to their places. If one was moved, replaced or unmounted, only the operator knows
+   which folder is meant. Then all files go to ``<folder>.rescued``, and no server starts beside that.
+4. An interrupted rescue leaves a folder that is whole or refused. Segments are copied from the newest to
+   the oldest, so a missing one shows as a gap, and ``FORMAT`` comes last.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing
+from enum import Enum, auto
+from typing import Final
+
+import msgspec
+
+from raft_over_libp2p import limits
+from raft_over_libp2p.errors import FilesLost, StorageError
+from raft_over_libp2p.storage.cluster_store import ClusterRecord, LogIdentity
+from raft_over_libp2p.storage.data_folder import RESCUED_SUFFIX, DataFolder, encode_format
+from raft_over_libp2p.storage.filesystem import File, FileSystem, Place, replace_file
+
+_OWN_NAMES: Final = frozenset({"LOCK", "FORMAT", "CLUSTER", "HISTORY", "vote", "log", "snapshots"})
+_MAX_EXTRA_BYTES: Final = 256 * limits.KIB
+
+
+class Loss(Enum):
+    """What has happened to the files of an open folder."""
+
+    DELETED = auto()
+    DISPLACED = auto()
+    """A file was moved, replaced or unmounted."""
+    OVERWRITTEN = auto()
+    """An open file has other contents, so it cannot be copied."""
+
+
+def check_files(folder: DataFolder, extras: dict[str, bytes]) -> bool:
+    """Return whether the newest snapshot is in place. Call this in the thread that writes the log.
+
+    ``extras`` gets the small files that the program keeps in the folder, such as a peerstore.
+
+    Raises:
+        FilesLost: another file that a restart needs is not.
+
+    """
+    found = _read_extras(
+        folder
+    )  # The checks below prove that no deletion of the folder has cut it short.
+    folder.log.check_files()
+    folder.stable.check_file()
+    for path in _small_files(folder):
+        if not folder.fs.exists(path):
+            raise FilesLost(f"{path} was deleted under the running server")
+    if found is not None:
+        extras.clear()
+        extras.update(found)
+    return folder.snapshots.has_newest()
+
+
+def _read_extras(folder: DataFolder) -> dict[str, bytes] | None:
+    fs, found = folder.fs, {}
+    try:
+        for name in fs.listdir(folder.path):
+            path = f"{folder.path}/{name}"
+            if name not in _OWN_NAMES and not name.endswith(".tmp") and not fs.is_directory(path):
+                with closing(fs.open_file(path)) as file:
+                    if (size := file.size()) <= _MAX_EXTRA_BYTES:
+                        found[path] = file.pread(size, 0)
+    except StorageError:  # The program may just have removed a file.
+        return None
+    return found
+
+
+def find_loss(folder: DataFolder) -> Loss | None:
+    """Return what has happened to the files of a server that has stopped, or None if nothing has."""
+    places = {file.place() for file in _open_files(folder)}
+    if Place.ELSEWHERE in places:
+        return Loss.DISPLACED
+    if folder.log.is_overwritten() or folder.stable.is_overwritten():
+        return Loss.OVERWRITTEN
+    has_all = all(map(folder.fs.exists, [*_small_files(folder), *folder.snapshots.newest_meta()]))
+    return None if has_all and Place.NOWHERE not in places else Loss.DELETED
+
+
+def rescue(folder: DataFolder, loss: Loss, extras: dict[str, bytes]) -> str:
+    """Write the files that ``folder`` lacks, and close its own. Return the path that has all of them.
+
+    Raises:
+        StorageError: the copy is incomplete.
+
+    """
+    fs, target = folder.fs, folder.path + (RESCUED_SUFFIX if loss is Loss.DISPLACED else "")
+
+    def put(path: str, data: bytes | Iterable[bytes]) -> None:
+        path = target + path.removeprefix(folder.path)
+        if not fs.exists(path):
+            _make_directory(fs, path.rpartition("/")[0])
+            replace_file(fs, path, data)
+
+    if loss is Loss.DISPLACED:
+        fs.mkdir(target)  # This fails if the parent has moved, too. That has all files then.
+        fs.sync_directory(target.rpartition("/")[0] or "/")
+    _make_directory(fs, target)
+    folder.log.close_spare()
+    with ExitStack() as held:
+        if not fs.exists(f"{target}/LOCK"):
+            held.enter_context(closing(fs.lock(f"{target}/LOCK")))
+        for file in _open_files(folder):
+            put(file.path, _chunks(file))
+            file.close()  # This frees the space of a deleted file for the next copy.
+        for path, data in (extras | folder.snapshots.newest_meta() | _small_files(folder)).items():
+            put(path, data)
+    return target
+
+
+def _open_files(folder: DataFolder) -> list[File]:
+    return [folder.stable.file, *reversed(folder.log.files()), *folder.snapshots.newest_files()]
+
+
+def _small_files(folder: DataFolder) -> dict[str, bytes]:
+    """Return the contents of the files that the server knows by heart, with ``FORMAT`` last."""
+    files, cluster = {}, folder.cluster
+    if cluster and cluster.record != ClusterRecord():
+        files[f"{folder.path}/CLUSTER"] = msgspec.json.encode(cluster.record) + b"\n"
+    if cluster and cluster.log_identity != LogIdentity(folder.folder_id.hex()):
+        files[f"{folder.path}/HISTORY"] = msgspec.json.encode(cluster.log_identity) + b"\n"
+    return files | {f"{folder.path}/FORMAT": encode_format(folder.server_id, folder.folder_id)}
+
+
+def _chunks(file: File) -> Iterator[bytes]:
+    for offset in range(0, file.size(), limits.MIB):
+        yield file.pread(limits.MIB, offset)
+
+
+def _make_directory(fs: FileSystem, path: str) -> None:
+    """Create ``path`` and its parents durably, unless they exist."""
+    if not fs.exists(path):
+        parent = path.rpartition("/")[0] or "/"
+        _make_directory(fs, parent)
+        fs.mkdir(path)
+        fs.sync_directory(parent)
