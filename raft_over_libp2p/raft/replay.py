@@ -45,6 +45,7 @@ class Replay:
         return applied > FIRST_ENTRY
 
     async def wait(self) -> None:
+        driver = self._driver
         while not self.is_over:
-            self._driver.check_running()
-            await self._driver.published.changed()
+            driver.check_running()
+            await driver.published.changed()
