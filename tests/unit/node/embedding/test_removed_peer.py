@@ -38,6 +38,7 @@ async def test_removed_peer_shows_its_pins_only_as_its_own_copy(tmp_path: Path, 
             await first_run.aclose()
         await leader.remove_peer(peer.peer_id)
         if was_down:
+            await leader.transfer_leadership()  # The old leader would still send the removal.
             peer = await enter(ClusterPeer.open(tmp_path / "2", **own))
         http = await enter(httpx.AsyncClient(base_url=api_url))
 
