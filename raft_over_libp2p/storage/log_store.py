@@ -36,6 +36,7 @@ from raft_over_libp2p.errors import (
     TooManyOpenFiles,
 )
 from raft_over_libp2p.storage.batch import (
+    BATCH_HEADER_BYTES,
     RECORD_HEADER_BYTES,
     TRAILER,
     batch_bytes,
@@ -205,10 +206,7 @@ class SegmentedLog:
         for file in self.files():
             check_place(file)
         if self.is_overwritten():
-            raise self._overwritten()
-
-    def _overwritten(self) -> FilesLost:
-        return FilesLost(f"{self._directory} was overwritten under the running server")
+            raise FilesLost(f"{self._directory} was overwritten under the running server")
 
     def close(self) -> None:
         """Close the files; idempotent."""
@@ -239,9 +237,10 @@ class SegmentedLog:
             self._remains_bytes = size
             raise
         tail.file.fdatasync()
-        check_place(tail.file)
-        if _is_overwritten(tail):
-            raise self._overwritten()
+        # A restart must find this batch, and the end of the one before it.
+        before = b"" if tail.is_empty else TRAILER
+        if not tail.file.path_shows(before + data[:BATCH_HEADER_BYTES], tail.end - len(before)):
+            self.check_files()
         with self._lock:
             if is_reset:
                 self._index.reset(first)

@@ -56,6 +56,9 @@ class _MemoryFile:
     def place(self) -> Place:
         return Place.AT_PATH
 
+    def path_shows(self, data: bytes, offset: int) -> bool:
+        return self.pread(len(data), offset) == data
+
     def close(self) -> None:
         pass
 

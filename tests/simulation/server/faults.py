@@ -375,7 +375,7 @@ FAULTS = (
     _fault(
         "a write to a deleted file is acknowledged",
         "storage.log_store:SegmentedLog._append_batch",
-        "check_place(tail.file)",
+        "self.check_files()",
         "pass",
         lost_files.UNACKNOWLEDGED,
         world=_LOST_FILES,

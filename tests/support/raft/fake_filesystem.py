@@ -496,6 +496,10 @@ class _FakeFile:
         self._check_open()
         return len(self.inode.seen)
 
+    def path_shows(self, data: bytes, offset: int) -> bool:
+        found = self._files._find(self.path)
+        return isinstance(found, _Inode) and found.seen[offset : offset + len(data)] == data
+
     def place(self) -> Place:
         found = self._files._find(self.path)
         if found is self.inode:
