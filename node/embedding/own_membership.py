@@ -36,7 +36,7 @@ from node.rpc.ipfs_network import IPFSNetwork
 from node.swarm.addresses import SwarmAddresses, own_addresses
 from raft_over_libp2p.host import PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
-from raft_over_libp2p.raft.founding import has_founded_alone
+from raft_over_libp2p.raft.named_founders import has_founded_alone
 
 
 def check_not_alone(config: NodeConfig, consensus: Consensus) -> None:
@@ -53,7 +53,7 @@ def check_not_alone(config: NodeConfig, consensus: Consensus) -> None:
         "--peers or init_peerset": [peer for peer in config.init_peerset if peer != own],
     }
     for source, others in named.items():
-        if others and has_founded_alone(consensus.raft):
+        if others and has_founded_alone(consensus.raft._driver):  # noqa: SLF001
             command = config.folder.command
             raise FolderError(
                 f"the peer in {config.folder.path} has founded a cluster and is its only member, so it "

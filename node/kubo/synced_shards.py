@@ -88,9 +88,7 @@ class SyncedShards:
         """Observe the folders. Return the record to write after the next sync, or "" if it is unchanged."""
         record, blocks = _read_record(self._repository), self._repository / "blocks"
         earlier, self._observed = self._observed, _observe(blocks)
-        if not _is_ctime_enough(
-            blocks
-        ):  # Release 0.8 has written no hashes on ext4 with a journal.
+        if not _is_ctime_enough(blocks):  # A record of 0.8 has no hashes on ext4.
             record = {name: entry for name, entry in record.items() if not str(entry).endswith("-")}
         settled = {
             name: stamp

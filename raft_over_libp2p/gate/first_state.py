@@ -11,9 +11,11 @@ Another founder gets no snapshot, because Raft takes entries with the same index
    so many founders that it has no majority. It has acknowledged nothing, so its folder can be deleted.
 4. A server tells no fingerprint once its log no longer begins at the first entry or the first snapshot. As a
    leader, it then sends a later snapshot, which replaces the state of a late founder.
+5. A founder that runs Go has no first state. A founder with one exchanges no request with it before the
+   first election, and stops when it gets one.
 
-Two cases cause only a warning, because a refusal could stop a cluster whose members are equal: a founder
-that runs Go or release 0.7 tells no fingerprint, or two fingerprints differ after both logs have grown.
+Three cases cause only a warning. A founder that runs release 0.7 tells no fingerprint, two fingerprints
+differ after both logs have grown, or the other founders elect a leader without the one that runs Go.
 """
 
 from collections.abc import Callable
@@ -62,6 +64,11 @@ def differs(own: str | None, status: Callable[[], CoreStatus], greeting: Greetin
     if own is None or greeting is None or greeting.first_state in {None, own}:
         return False
     return FIRST_ENTRY in {log_end(status()), greeting.last_entry}
+
+
+def cannot_share(own: str | None, core: CoreStatus, greeting: Greeting | None) -> bool:
+    """Return whether the founder that sent ``greeting``, None for Go, cannot get ``own`` (rule 5)."""
+    return greeting is None and own not in {None, EMPTY} and log_end(core) == FIRST_ENTRY
 
 
 def is_other_snapshot(own: str | None, request: Request) -> bool:

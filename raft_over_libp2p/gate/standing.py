@@ -355,6 +355,11 @@ class Standing:
         own, greeting = self._store.first_state, self.greetings.get(peer)
         return first_state.differs(own, self._server.core_status, greeting)
 
+    def _cannot_share_state(self, peer: ServerID) -> bool:
+        own, core = self._store.first_state, self._server.core_status()
+        is_founder = bool(self._key) and peer in self.members and not self.is_admitted
+        return is_founder and first_state.cannot_share(own, core, self.greetings.get(peer))
+
     def _check_first_state(self, odd_leader: ServerID | None = None) -> None:
         """Apply rule 3 of ``first_state``. ``odd_leader`` has sent another first snapshot."""
         found = [odd_leader] if odd_leader else filter(self._has_other_state, self.greetings)
@@ -468,6 +473,11 @@ class Standing:
         is_for_members = isinstance(request, VoteRequest | LeaderRequest)
         if is_for_members and self.record.is_founder and self._is_claim(peer, greeting):
             await self._stop(peer)
+        if is_for_members and self._cannot_share_state(peer):
+            raise LocalProtocolError(
+                f"the founder {peer} runs Go, and would not get the state of this founder. Delete "
+                f"{self._store.path}, open it without a state, and commit the state afterwards"
+            )
         if first_state.is_other_snapshot(self._store.first_state, request):
             self._check_first_state(odd_leader=peer)
         if is_for_members and self.is_unproven(peer) and self._is_trusted(peer):
@@ -501,6 +511,8 @@ class Standing:
         if self._differ(peer):
             return self._check_cluster(peer)
         self._warn_of_other_state(peer)
+        if self._cannot_share_state(peer):
+            return f"{peer} sends no greeting, so it would not get the state of this founder"
         if isinstance(request, VoteRequest) and self.is_unproven(peer):
             return await self.first_members.check_vote(peer, request)
         return ""
@@ -534,7 +546,7 @@ class Standing:
         if not self.is_admitted and not self._is_trusted(peer):
             why = (
                 f"{peer} is neither a member nor trusted; if it is a member, add it to trusted_peers, "
-                "or to the founders of Raft.serve"
+                "or to the list of founders"
             )
             return self._report(peer, why) if is_second_voter else why
         if not self.is_admitted and self._must_be_added:

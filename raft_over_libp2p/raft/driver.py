@@ -187,8 +187,6 @@ class Driver:
 
     is_served = False
     """Whether ``Raft.serve`` runs it: members need peer IDs, and :meth:`stop` hands over."""
-    is_listed_as_founder = False
-    """Whether ``Raft.serve`` founds a cluster with this server, once all founders have answered."""
     failure = ""
     """What :meth:`run` raised."""
     synced_with: LeaderChanged | None = None
@@ -637,7 +635,7 @@ class Driver:
             return
         published.obstacle = (
             f"{peer} claims to lead, but this server knows it neither as a member nor as trusted; "
-            "if it is a member, add it to trusted_peers, or to the founders of Raft.serve"
+            "if it is a member, add it to trusted_peers, or to the list of founders"
         )
         self.alarm(peer, published.obstacle)
 

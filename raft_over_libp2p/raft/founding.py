@@ -45,7 +45,6 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.cluster_id import origin_of
 from raft_over_libp2p.errors import ClusterExists
 from raft_over_libp2p.gate.first_members import AskMembers
-from raft_over_libp2p.gate.identity import was_always_alone
 from raft_over_libp2p.gate.survivors import is_recovering
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.storage.cluster_store import cluster_store_of
@@ -70,7 +69,6 @@ class Founding:
         self._founders = stored if stored.servers else founders
         self._digest = hashlib.sha256(encode_configuration(self._founders)).digest()
         self._ask = ask
-        driver.is_listed_as_founder = self._founders.has(driver.folder.server_id)
 
     def report(self) -> FounderReport:
         """Return how far this server is."""
@@ -310,15 +308,6 @@ class ListFounding:
 def compare_founders_by(raft: _Raft, ask_members: AskMembers) -> None:
     """Let a founder ask Go peers for their members before the first election (``gate.first_members``)."""
     raft._driver.standing.first_members.ask_members = ask_members  # noqa: SLF001
-
-
-def has_founded_alone(raft: _Raft) -> bool:
-    """Return whether this server has founded a cluster of one, and has never added a member.
-
-    A restored or recovered server is no founder. Its old arguments may name the members that it had.
-    """
-    driver = raft._driver  # noqa: SLF001
-    return driver.standing.record.is_founder and was_always_alone(driver.core_status())
 
 
 def _stage_of(driver: Driver) -> Stage:

@@ -22,14 +22,21 @@ def guard_against_strangers(
     return replace(config, trusted_peers=frozenset(founders))
 
 
+def has_founded_alone(driver: Driver) -> bool:
+    """Return whether the server has founded a cluster of one, and has never added a member.
+
+    A restored or recovered server is no founder. Its old arguments may name the members that it had.
+    """
+    return driver.standing.record.is_founder and was_always_alone(driver.core_status())
+
+
 def check_not_alone(driver: Driver, founders: Collection[str], add_call: str) -> None:
     """Raise ``LocalProtocolError`` if a server that has founded a cluster of one is given other founders.
 
-    A recovered server is no founder, so its old arguments may name the members that it had.
     ``add_call`` is the method with which the program adds a member.
     """
     others = [each for each in founders if each != driver.folder.server_id]
-    if others and driver.standing.record.is_founder and was_always_alone(driver.core_status()):
+    if others and has_founded_alone(driver):
         raise LocalProtocolError(
             f"{driver.folder.path} contains a cluster of one, which would take writes that "
             f"{', '.join(others)} never get. To keep it, name no other founders, and add them with "

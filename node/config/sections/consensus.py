@@ -185,8 +185,8 @@ RAFT_NODE: Final = Component(
             Kind.OPTIONAL_PEER_IDS,
             None,
             "Peers that this peer accepts as leader although they are not among the members that "
-            "it knows. `null` accepts any peer with the secret, but only while this peer has no "
-            "leader.",
+            "it knows. `null` accepts any peer with the secret, but only while this peer has no leader. "
+            "Without a secret, it accepts only founders and the members of the cluster that this peer joins.",
         ),
         Setting(
             "previous_secret",

@@ -55,11 +55,9 @@ class Process:
         """Check that a subscriber gets no state that lacks writes of this server's earlier processes."""
         server = self.server
         before = server.shown_writes.get(self.history, 0)
-        # A founder without files that reaches no other founder cannot know that its cluster exists.
-        may_look_new = server.id in server.founders and self.raft.last_index <= 1
         change = await anext(self.raft.changes(lambda: len(self.ledger.values)), None)
         self.has_first_change = True
-        if change and not (self.has_crashed or (may_look_new and not change.state)):
+        if change and not self.has_crashed:
             self._journal.check(
                 change.state >= before,
                 "a restart removes nothing",

@@ -349,9 +349,21 @@ async def test_founder_that_starts_after_the_next_snapshots_gets_the_cluster_s_s
     assert "may differ" not in warnings_in(caplog)
 
 
-@pytest.mark.parametrize("other", ["Go", "0.7"])
+async def test_founder_with_a_state_stops_beside_a_founder_that_runs_go(autojump_clock) -> None:
+    async with a_world(THREE) as world:
+        world.network.speak_only_go(ServerID(str(B)))
+        async with world.peer(B, [A, B]):
+            with pytest.raises(LocalProtocolError, match="runs Go, and would not get the state"):
+                async with world.peer(A, [A, B], state=OLD):
+                    await trio.sleep(30)
+
+            world.wipe(A)
+            async with world.peer(A, [A, B]) as corrected:
+                await corrected.log_pin(pin("a"))
+
+
 async def test_founder_that_cannot_be_compared_causes_a_warning(
-    autojump_clock, caplog, monkeypatch, other: str
+    autojump_clock, caplog, monkeypatch
 ) -> None:
     def as_in_0_7(standing: Standing, *peers):
         own = greeting_for(standing, *peers)
@@ -359,10 +371,7 @@ async def test_founder_that_cannot_be_compared_causes_a_warning(
 
     greeting_for = Standing.greeting_for
     async with a_world(THREE) as world:
-        if other == "Go":
-            world.network.speak_only_go(ServerID(str(B)))
-        else:
-            monkeypatch.setattr(Standing, "greeting_for", as_in_0_7)
+        monkeypatch.setattr(Standing, "greeting_for", as_in_0_7)
         async with world.peer(A, [A, B], state=OLD) as first, world.peer(B, [A, B], state=OLD):
             assert {"old 1", "old 2"} == await names_at(first)
 
