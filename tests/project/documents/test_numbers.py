@@ -125,7 +125,14 @@ PAGES = {
             number(pinset_limits.MAX_SMALL_PINS),
             seconds(pinset_limits.MAX_SCAN_DELAY_S),
         ],
-        "Snapshots": [size(raft_limits.MAX_SNAPSHOT_BYTES), number(_SNAPSHOTS, _SNAPSHOTS + 1)],
+        "Snapshots": [
+            size(
+                raft_limits.MAX_SNAPSHOT_BYTES,
+                raft_limits.SNAPSHOT_AFTER_LOG_BYTES + raft_limits.RESERVED_DISK_BYTES,
+            ),
+            # The snapshots, one more that is written, and the log after and before the newest.
+            number(_SNAPSHOTS, _SNAPSHOTS + 1 + 2 + 1),
+        ],
         "Joining with a large pinset": [
             number(1 + pinset_limits.DATABASE_SIZE_RATIO),
             size(raft_limits.RESERVED_DISK_BYTES),

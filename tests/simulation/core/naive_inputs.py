@@ -69,8 +69,11 @@ class NaiveInputs(NaiveServer):
                 self._cut_acks(first)
                 log.take(first, entries)
             self._acks[event.call] = upto
-        else:
-            self._same_commit(record)  # the server refuses, and must not acknowledge
+            return
+        # The server refuses, and must not acknowledge. With a full disk, it may commit what it has already.
+        matching = min(request.leader_commit_index, first - 1) if has_previous and first else 0
+        if not before.commit_index < after.commit_index == matching:
+            self._same_commit(record)
 
     def _followed(self, record: TraceRecord, term: int) -> None:
         """Check term, vote and role after a request of the leader of ``term``."""

@@ -34,7 +34,7 @@ def test_any_other_seeded_fault_is_caught_by_a_checker_it_names(fault: Fault) ->
 
 
 def test_the_list_has_every_number_but_those_of_removed_faults() -> None:
-    assert set(range(1, 120)) - {32, 54} == {mutant.number for mutant in MUTANTS}
+    assert set(range(1, 124)) - {32, 54} == {mutant.number for mutant in MUTANTS}
 
 
 @pytest.mark.parametrize("play", RULE_SCENARIOS, ids=lambda play: play.__name__)

@@ -84,7 +84,7 @@ def test_a_leader_that_heals_no_stale_tail_is_found(monkeypatch: pytest.MonkeyPa
     """Mixed-cluster rule 15: the Go peer rejects every AppendEntries."""
     monkeypatch.setattr(Replication, "require_snapshot_beyond", lambda peer, _: peer.back_off(""))
 
-    outcomes = [run_seed(seed, 3000, profile=_mixed(seed)) for seed in (2109, 2111, 2139)]
+    outcomes = [run_seed(seed, 3000, profile=_mixed(seed)) for seed in (2124, 2192, 2224)]
 
     assert {o.violation.checker for o in outcomes if o.violation is not None} == {"recovery"}
 

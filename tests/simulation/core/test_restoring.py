@@ -9,7 +9,7 @@ from tests.simulation.core.faults import Fault, fault_of
 from tests.simulation.core.seeds import Outcome, run_seed
 from tests.simulation.core.world import World
 
-SEEDS = (40, 41, 43, 58, 137, 28)
+SEEDS = (40, 41, 43, 58, 137, 28, 245)
 """Quick seeds with several such snapshots. In the last one, the disk is full during a decoding."""
 FAULTS = (
     fault_of("it campaigns", "election:may_campaign", "and not state.is_restoring", ""),
@@ -41,21 +41,21 @@ RELYING = (
         "leader:Leader._needed_while_loading",
         "peer not in before or ",
         "",
-        first_seed=34,
+        first_seed=43,
     ),
     fault_of(
         "a loading voter makes a majority",
         "leader:Leader._needed_while_loading",
         " or not has_majority",
         "",
-        first_seed=37,
+        first_seed=89,
     ),
     fault_of(
         "a leader that steps aside asks a loading voter",
         "leader:Leader.successor",
         " and not peer.is_loading",
         "",
-        first_seed=35,
+        first_seed=262,
     ),
 )
 """Faults of a leader that relies on a loading peer, each with a seed that shows it."""
