@@ -57,8 +57,8 @@ GO_UNSUPPORTED_SNAPSHOT: Final = "unsupported snapshot version"
 
 REJOIN_ADVICE: Final = (
     "Remove this peer from its cluster, and add it again with an empty folder. Never use an old copy of "
-    "the folder: the peer could vote twice. If it was the only member, start a new cluster from a snapshot "
-    "(raft-node snapshot restore)."
+    "the folder: the peer could vote twice. If it was the only member, move the folder away (raft-node state "
+    "cleanup), and start a new cluster from a snapshot (raft-node snapshot restore)."
 )
 """What to do about a damaged folder."""
 READ_ONLY_ADVICE: Final = (

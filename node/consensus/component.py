@@ -110,6 +110,8 @@ SHUTDOWN_STEP_S: Final = 3.0
 MAX_SHUTDOWN_SNAPSHOT_PINS: Final = 100_000
 """A larger database gets no last snapshot. That would take seconds, and a restart does not need it."""
 _FORMS_WITHOUT_TRIO: Final = "AsyncioConsensus or BlockingConsensus"
+_EXTRA_FILES: Final = ("peerstore", "FOUNDERS", "ABSENT")
+"""The files that this class and a daemon keep in the data folder."""
 _NO_LEADERS: Final = (
     "this peer cannot wait to be added, because its host has no secret, and any cluster could add it. "
     "Give all hosts a secret, or name the members in ConsensusConfig(raft=RaftConfig(trusted_peers=...))"
@@ -349,6 +351,7 @@ class Consensus:
                     member_file=member_file,
                 )
                 self._open_folder.enter_context(folder)
+                folder.extra_names = _EXTRA_FILES
                 self._cluster_store = folder.cluster or self._cluster_store
                 covered = [info.meta.index for info in folder.snapshots.list()]
                 self._opened_index = max([folder.log.last_index(), *covered])

@@ -11,6 +11,7 @@ from node.maintenance.raft_folder import has_files
 from node.manual_pages import page_path
 from node.swarm.addresses import Peerstore
 from raft_over_libp2p.storage.cluster_store import MemberFile
+from raft_over_libp2p.storage.data_folder import RESCUED_SUFFIX
 
 
 def member_file_of(config: NodeConfig, own: str) -> MemberFile:
@@ -142,7 +143,8 @@ def check_for_loss(config: NodeConfig, own: str, stored: Peerstore) -> None:
 
     """
     data = config.data_folder
-    if not had_logged_address(config, own, stored) or has_files(data):
+    is_rescued = exists(data.with_name(data.name + RESCUED_SUFFIX))  # The library names the cure.
+    if not had_logged_address(config, own, stored) or has_files(data) or is_rescued:
         return
     if config.is_bootstrapped:
         raise FolderError(

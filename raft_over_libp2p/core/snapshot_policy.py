@@ -112,7 +112,7 @@ class SnapshotPolicy:
             applied_bytes = log.size_bytes(log.first_index - 1, state.applied_index)
             return 2 * applied_bytes >= limits.SEGMENT_BYTES
         if self._is_short_of_space:
-            return grown_bytes >= limits.SEGMENT_BYTES
+            return 2 * grown_bytes >= limits.SEGMENT_BYTES
         return grown_bytes >= limits.SNAPSHOT_AFTER_LOG_BYTES and grown_bytes >= max(
             state.config.snapshot_threshold * limits.LOG_BYTES_PER_SETTING_ENTRY,
             2 * self._newest_bytes,

@@ -830,7 +830,7 @@ class Driver:
         if write == PROBE:
             self.recovery.note_space()
         elif write == SNAPSHOT_IS_GONE:
-            self.inbox.deliver(SnapshotLost("the newest snapshot was deleted"))
+            self.inbox.deliver(SnapshotLost("the newest snapshot was deleted or cut"))
         else:
             self.metrics.persisted(write, trio.current_time())
             self.inbox.deliver(Persisted(write))

@@ -22,6 +22,7 @@ from raft_over_libp2p.storage.rescue import Loss, check_files, find_loss, rescue
 _log = logging.getLogger(__name__)
 _SETTLE_S: Final = 0.5
 """A program that deletes the folder needs a moment. Until it is done, it would delete the copies, too."""
+_IS_WHOLE: Final = "It has written them again, and can start on them."
 
 type CurrentState = Callable[[], tuple[SnapshotMeta, Iterable[bytes]] | None]
 """Returns a snapshot of the state machine, or None if that has no state of the log."""
@@ -54,33 +55,41 @@ class FileWatch:
         if folder is None or loss is None:
             return
         await trio.sleep(_SETTLE_S)
-        is_whole = False
+        outcome, is_whole = "", False
         try:
             loss = await self._worker.run(partial(find_loss, folder)) or loss
             if loss is Loss.OVERWRITTEN:
-                outcome = await self._worker.run(partial(_keep_state, folder, state()))
-            elif await self._worker.run(partial(rescue, folder, loss, self._extras)) == folder.path:
-                outcome, is_whole = "It has written them again, and can start on them.", True
+                # The vote names the newest batch, so a start refuses a log that lacks it.
+                await self._worker.run(folder.stable.rewrite)
             else:
-                outcome = rescued_advice(folder.path)
-        except (StorageError, ValueError) as error:
-            cure = "Put them back." if loss is Loss.DISPLACED else REJOIN_ADVICE
-            outcome = f"It could not save them ({error}). {cure}"
+                target = await self._worker.run(partial(rescue, folder, loss, self._extras))
+                is_whole = target == folder.path
+                outcome = _IS_WHOLE if is_whole else rescued_advice(folder.path)
+        except StorageError as error:
+            _log.warning("the files of %s cannot be saved: %s", folder.path, error)
+        if not outcome and loss is Loss.DISPLACED:
+            outcome = "Put them back."
+        elif not outcome:
+            outcome = f"{await self._keep_state(folder, state)} {REJOIN_ADVICE}"
         verb = "moved, replaced or unmounted" if loss is Loss.DISPLACED else loss.name.lower()
         text = f"files of {folder.path} were {verb} under the running server. {outcome}"
         if has_failed or not is_whole:
             raise FilesLost(text)
         _log.warning("%s", text)
 
+    async def _keep_state(self, folder: DataFolder, state: CurrentState) -> str:
+        """Write a snapshot, because the log is lost. Return a sentence with the outcome."""
+        try:
+            if (current := state()) is None:
+                return "It has no state to save."
+            unix_ms = time.time_ns() // 1_000_000
+            with folder.snapshots.without_reserve():
+                write = partial(write_snapshot, folder.snapshots, *current, unix_ms)
+                info = await self._worker.run(write)
+        except (StorageError, ValueError) as error:
+            return f"It could not save its state ({error})."
+        return f"It has saved its state as {folder.snapshots.path}/{info.snapshot_id}."
+
     def _close_writer(self) -> Loss | None:
         self._writer.close()
         return find_loss(self._folder) if self._folder else None
-
-
-def _keep_state(folder: DataFolder, state: tuple[SnapshotMeta, Iterable[bytes]] | None) -> str:
-    """Keep a server from starting on its overwritten log, and save ``state``. Return what to do."""
-    folder.stable.rewrite()  # It names the newest batch, so a start refuses a log that lacks it.
-    if state is None:
-        return REJOIN_ADVICE
-    info = write_snapshot(folder.snapshots, *state, time.time_ns() // 1_000_000)
-    return f"It has saved its state as {folder.snapshots.path}/{info.snapshot_id}. {REJOIN_ADVICE}"

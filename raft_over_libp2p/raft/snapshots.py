@@ -19,6 +19,7 @@ was not told about, because the core would not adopt the result.
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import ExitStack
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -245,11 +246,15 @@ class SnapshotManager:
     def _write(
         self, meta: SnapshotMeta, chunks: Iterator[bytes], *, makes_room: bool
     ) -> SnapshotTaken:
-        if makes_room and isinstance(self._store, FileSnapshotStore):
-            self._store.make_room()
-        for newest in self._store.list()[:1]:  # The next snapshot has about the same size.
-            check_snapshot_space(self._store, newest.size_bytes, is_decoded=False)
-        info = write_snapshot(self._store, meta, chunks, time.time_ns() // 1_000_000)
+        store = self._store
+        with ExitStack() as stack:
+            if makes_room and isinstance(store, FileSnapshotStore):
+                store.make_room()
+                stack.enter_context(store.without_reserve())
+            else:
+                for newest in store.list()[:1]:  # The next snapshot has about the same size.
+                    check_snapshot_space(store, newest.size_bytes, is_decoded=False)
+            info = write_snapshot(store, meta, chunks, time.time_ns() // 1_000_000)
         return SnapshotTaken(meta.index, info.size_bytes, is_disk_low(self._store))
 
     def answer_waiters(self, event: SnapshotTaken | SnapshotNotTaken) -> None:

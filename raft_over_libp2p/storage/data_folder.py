@@ -20,8 +20,9 @@ crash interrupted the creation, which then starts again. ``snapshots`` is create
 
 import json
 import os
+import shlex
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import Final, Self
@@ -67,6 +68,12 @@ class DataFolder:
     Write to ``log`` and ``stable`` from one thread, and use ``snapshots`` from one thread.
     ``log.torn`` is an incomplete batch that was dropped, and ``snapshots.skipped`` are the unusable
     snapshots.
+    """
+
+    extra_names: Collection[str] = ()
+    """Small files of the program in the folder, which return with it after a deletion (``rescue``).
+
+    No other file is read, because closing one would release the program's POSIX locks on it.
     """
 
     def __init__(
@@ -205,9 +212,10 @@ class DataFolder:
 
 def rescued_advice(path: str) -> str:
     """Return what to do about the rescued copy of the folder ``path``."""
+    own, rescued = shlex.quote(path), shlex.quote(path + RESCUED_SUFFIX)
     return (
-        f"The server has saved its own files in {path}{RESCUED_SUFFIX}. To continue with them, move them "
-        f"to {path}. To give them up, delete that copy. Never start a member on an old folder."
+        f"The server has saved its own files in {rescued}. Delete that only to give them up. To "
+        f"continue with them, move {own} away if it exists, and then run: mv {rescued} {own}"
     )
 
 
@@ -222,6 +230,12 @@ def _covered_index(fs: FileSystem, directory: str) -> Index:
 
 def _check_directory(fs: FileSystem, path: str) -> None:
     """Create the directory if it does not exist, and check that this server may use it."""
+    # ``mv`` puts the copy inside of a folder that is still there.
+    if fs.exists(nested := f"{path}/{path.rpartition('/')[2]}{RESCUED_SUFFIX}"):
+        raise StorageError(
+            f"{path} may lack acknowledged writes. The server's own files are in {nested}, which must "
+            f"replace that folder. Move them out of it, move {path} away, and give them its name."
+        )
     if fs.exists(path + RESCUED_SUFFIX):
         raise StorageError(
             f"{path} was moved or replaced while its server ran, so it may lack acknowledged writes. "

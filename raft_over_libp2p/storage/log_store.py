@@ -198,8 +198,8 @@ class SegmentedLog:
         return [segment.file for segment in self._segments.values()]
 
     def is_overwritten(self) -> bool:
-        """Tell whether one of the newest segments lacks its last batch, as after ``cp`` onto it."""
-        return any(map(_is_overwritten, list(self._segments.values())[-2:]))
+        """Tell whether a segment lacks its last batch, as after ``cp`` onto it."""
+        return any(map(_is_overwritten, self._segments.values()))
 
     def check_files(self) -> None:
         """Raise ``FilesLost`` unless a restart would find the log."""
@@ -303,8 +303,11 @@ class SegmentedLog:
         return create_segment(self._fs, self._directory, number, self._folder_id, size)
 
     def _leave_room(self, size_bytes: int) -> None:
-        """Raise ``DiskFull`` before the log takes the last space, which the snapshot that frees it needs."""
-        needed_bytes = size_bytes + self._segment_bytes
+        """Raise ``DiskFull`` before the log takes the last space, which the snapshot that frees it needs.
+
+        No snapshot frees the only segment, so a second one may take that space.
+        """
+        needed_bytes = size_bytes + self._segment_bytes * (len(self._segments) > 1)
         if (free_bytes := self._fs.free_bytes(self._directory)) < needed_bytes:
             raise DiskFull(
                 f"no space to extend {self._directory}: {needed_bytes // limits.MIB} MiB are needed, and "

@@ -25,10 +25,10 @@ from raft_over_libp2p import limits
 from raft_over_libp2p.errors import FilesLost, StorageError
 from raft_over_libp2p.storage.cluster_store import ClusterRecord, LogIdentity
 from raft_over_libp2p.storage.data_folder import RESCUED_SUFFIX, DataFolder, encode_format
-from raft_over_libp2p.storage.filesystem import File, FileSystem, Place, replace_file
+from raft_over_libp2p.storage.filesystem import File, FileSystem, Place, read_file, replace_file
 
-_OWN_NAMES: Final = frozenset({"LOCK", "FORMAT", "CLUSTER", "HISTORY", "vote", "log", "snapshots"})
-_MAX_EXTRA_BYTES: Final = 256 * limits.KIB
+_MAX_EXTRA_BYTES: Final = 1 * limits.MIB
+_MAX_READ_AT_ONCE_BYTES: Final = 64 * limits.MIB
 
 
 class Loss(Enum):
@@ -44,7 +44,7 @@ class Loss(Enum):
 def check_files(folder: DataFolder, extras: dict[str, bytes]) -> bool:
     """Return whether the newest snapshot is in place. Call this in the thread that writes the log.
 
-    ``extras`` gets the small files that the program keeps in the folder, such as a peerstore.
+    ``extras`` gets the files of ``folder.extra_names``.
 
     Raises:
         FilesLost: another file that a restart needs is not.
@@ -65,17 +65,11 @@ def check_files(folder: DataFolder, extras: dict[str, bytes]) -> bool:
 
 
 def _read_extras(folder: DataFolder) -> dict[str, bytes] | None:
-    fs, found = folder.fs, {}
+    fs, paths = folder.fs, [f"{folder.path}/{name}" for name in folder.extra_names]
     try:
-        for name in fs.listdir(folder.path):
-            path = f"{folder.path}/{name}"
-            if name not in _OWN_NAMES and not name.endswith(".tmp") and not fs.is_directory(path):
-                with closing(fs.open_file(path)) as file:
-                    if (size := file.size()) <= _MAX_EXTRA_BYTES:
-                        found[path] = file.pread(size, 0)
+        return {path: read_file(fs, path, _MAX_EXTRA_BYTES) for path in paths if fs.exists(path)}
     except StorageError:  # The program may just have removed a file.
         return None
-    return found
 
 
 def find_loss(folder: DataFolder) -> Loss | None:
@@ -113,8 +107,10 @@ def rescue(folder: DataFolder, loss: Loss, extras: dict[str, bytes]) -> str:
         if not fs.exists(f"{target}/LOCK"):
             held.enter_context(closing(fs.lock(f"{target}/LOCK")))
         for file in _open_files(folder):
-            put(file.path, _chunks(file))
-            file.close()  # This frees the space of a deleted file for the next copy.
+            held.enter_context(closing(file))
+        for file in _open_files(folder):
+            put(file.path, _contents(file))
+            file.close()
         for path, data in (extras | folder.snapshots.newest_meta() | _small_files(folder)).items():
             put(path, data)
     return target
@@ -134,9 +130,12 @@ def _small_files(folder: DataFolder) -> dict[str, bytes]:
     return files | {f"{folder.path}/FORMAT": encode_format(folder.server_id, folder.folder_id)}
 
 
-def _chunks(file: File) -> Iterator[bytes]:
-    for offset in range(0, file.size(), limits.MIB):
-        yield file.pread(limits.MIB, offset)
+def _contents(file: File) -> bytes | Iterator[bytes]:
+    """Close a small file at once. If it was deleted, that frees the space for its copy."""
+    if (size := file.size()) > _MAX_READ_AT_ONCE_BYTES:
+        return (file.pread(limits.MIB, offset) for offset in range(0, size, limits.MIB))
+    with closing(file):
+        return file.pread(size, 0)
 
 
 def _make_directory(fs: FileSystem, path: str) -> None:

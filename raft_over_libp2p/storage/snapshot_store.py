@@ -33,8 +33,8 @@ Verifying stops when the trio task that waits for it is cancelled (``progress``)
 
 import re
 import threading
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
 from itertools import dropwhile
 from typing import Final
 
@@ -74,7 +74,7 @@ from raft_over_libp2p.storage.snapshot_meta import (
     parse_meta,
     with_checksum,
 )
-from raft_over_libp2p.storage.space import check_free_space, space_for
+from raft_over_libp2p.storage.space import check_free_space
 
 SNAPSHOTS_RETAINED: Final = 5
 """IPFS Cluster's ``raft_max_snapshots``."""
@@ -103,6 +103,7 @@ class FileSnapshotStore:
 
     state_size_ratio = 0.0
     """The space that the state machine needs on this disk for each byte of a snapshot that it decodes."""
+    _keeps_reserve = True
 
     def __init__(
         self,
@@ -145,11 +146,15 @@ class FileSnapshotStore:
             self._held = info, self._fs.open_file(f"{self._path(info)}/{_STATE_NAME}")
 
     def has_newest(self) -> bool:
-        """Return False if a file of the newest verified snapshot was deleted. Any thread may call this."""
+        """Return False if a file of the newest verified snapshot is gone or cut. Any thread may call this."""
         if (held := self._held) is None:
             return True
         paths = (f"{self._path(held[0])}/{name}" for name in (_STATE_NAME, _META_NAME))
-        return all(map(self._fs.exists, paths)) or held is not self._held
+        with suppress(StorageError):  # A newer snapshot may just have closed the file.
+            if all(map(self._fs.exists, paths)) and held[1].size() == held[0].size_bytes:
+                return True
+        self._verified.discard(held[0].snapshot_id)
+        return held is not self._held
 
     def newest_files(self) -> tuple[File, ...]:
         """Return the open contents of the newest verified snapshot, if there is one."""
@@ -220,6 +225,15 @@ class FileSnapshotStore:
         needed_bytes = limits.SNAPSHOT_AFTER_LOG_BYTES + limits.RESERVED_DISK_BYTES
         return self._fs.free_bytes(self._folder) < needed_bytes
 
+    @contextmanager
+    def without_reserve(self) -> Iterator[None]:
+        """Let the snapshots that begin in the block take the space of a log that cannot grow anyway."""
+        self._keeps_reserve = False
+        try:
+            yield
+        finally:
+            self._keeps_reserve = True
+
     def make_room(self) -> None:
         """Remove the oldest snapshots until another one fits, but none if that would be in vain.
 
@@ -231,7 +245,7 @@ class FileSnapshotStore:
             if not older:
                 return
             # The state may have grown.
-            needed_bytes = space_for(stored[0].size_bytes * 5 // 4 + limits.KIB)
+            needed_bytes = stored[0].size_bytes * 5 // 4 + limits.KIB
             most_bytes = self._fs.free_bytes(self.path) + sum(each.size_bytes for each in older)
             while older and self._fs.free_bytes(self.path) < needed_bytes <= most_bytes:
                 self._remove(older.pop())
@@ -258,7 +272,9 @@ class FileSnapshotStore:
             if not self._fs.exists(path) and not self._fs.exists(path + _TMP_SUFFIX):
                 break
             unix_ms += 1
-        return FileSnapshotSink(self._fs, self.path, snapshot_id, meta, self._finished)
+        sink = FileSnapshotSink(self._fs, self.path, snapshot_id, meta, self._finished)
+        sink.keeps_reserve = self._keeps_reserve
+        return sink
 
     def _finished(self, info: SnapshotInfo) -> None:
         """Remove the oldest snapshots beyond ``retain``, and a damaged one that ``info`` replaces."""
@@ -295,6 +311,8 @@ class FileSnapshotSink:
 
     It calls ``finished`` once the snapshot is durable.
     """
+
+    keeps_reserve = True
 
     def __init__(
         self,
@@ -344,7 +362,7 @@ class FileSnapshotSink:
         """Sync the data so far. Raise ``DiskFull`` before a large snapshot takes the log's space."""
         self._file.fdatasync()
         self._synced_bytes = self.size_bytes
-        is_large = self.size_bytes > limits.SMALL_SNAPSHOT_BYTES
+        is_large = self.keeps_reserve and self.size_bytes > limits.SMALL_SNAPSHOT_BYTES
         if is_large and self._fs.free_bytes(self._path) < limits.RESERVED_DISK_BYTES:
             raise DiskFull(
                 f"no space to write more than {self.size_bytes // limits.MIB} MiB of {self._path}: "

@@ -120,10 +120,28 @@ async def test_a_restarted_follower_with_a_full_disk_applies_its_log_to_free_it(
             assert 41 == len(full.fsm.applied)
 
 
-async def test_older_snapshots_give_way_to_the_one_that_frees_a_full_disk(autojump_clock) -> None:
+async def test_a_disk_for_two_segments_is_enough(autojump_clock) -> None:
+    cluster = Cluster(1)
+    node = cluster.nodes[IDS[0]]
+    node.fs.capacity_bytes = SEGMENT_BYTES * 5 // 2
+    async with node.open(cluster.network, RaftConfig()) as raft:
+        await raft.wait_for_leader()
+        for _ in range(200):
+            await raft.apply(bytes(2000))
+
+        assert 200 == len(node.fsm.applied)
+
+
+@pytest.mark.parametrize("small_snapshot_bytes", [1000, 100_000])
+async def test_older_snapshots_give_way_to_the_one_that_frees_a_full_disk(
+    autojump_clock, monkeypatch, small_snapshot_bytes: int
+) -> None:
+    """A large snapshot usually leaves space for the log, which is of no use here."""
+    monkeypatch.setattr(limits, "SMALL_SNAPSHOT_BYTES", small_snapshot_bytes)
+    monkeypatch.setattr(limits, "SNAPSHOT_SYNC_BYTES", 1000)
     async with running(1) as cluster:
         node = await cluster.leader()
-        with patch.object(node.fsm, "snapshot", lambda: iter([b"0" * 5000])):
+        with patch.object(node.fsm, "snapshot", lambda: iter([b"0" * 1250] * 4)):
             for _ in range(3):
                 await node.raft.apply(b"small")
                 await node.raft.snapshot()

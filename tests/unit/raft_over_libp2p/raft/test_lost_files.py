@@ -13,6 +13,7 @@ from raft_over_libp2p import (
     Configuration,
     CorruptLog,
     DataFolder,
+    DiskFull,
     FilesLost,
     Raft,
     RaftConfig,
@@ -36,6 +37,7 @@ SHORT_LOG = RaftConfig(trailing_logs=1)
 async def alone(path: Path):
     fsm = ListFSM()
     with DataFolder.open(path, IDS[0], segment_bytes=2048) as folder:
+        folder.extra_names = ["peerstore"]
         if folder.is_fresh:
             folder.bootstrap(Configuration.of_voters(IDS[0]), GoConfigurationCodec())
         transport = MemoryNetwork().transport(IDS[0])
@@ -116,7 +118,11 @@ async def test_no_server_starts_on_a_replaced_folder_until_the_operator_has_chos
     with pytest.raises(StorageError, match="may lack acknowledged writes"):
         await restarted(tmp_path / "raft")
 
-    shell("rm -rf raft; mv raft.rescued raft", tmp_path)
+    shell("mkdir -p raft; mv raft.rescued raft", tmp_path)
+    with pytest.raises(StorageError, match="own files are in .*/raft/raft.rescued"):  # noqa: RUF043
+        await restarted(tmp_path / "raft")
+
+    shell("mv raft old; mv old/raft.rescued raft", tmp_path)
     assert OLD == (await restarted(tmp_path / "raft"))[: len(OLD)]
 
 
@@ -142,6 +148,47 @@ async def test_an_overwritten_log_is_refused_and_the_state_is_saved(
     assert [b"kept"] == ListFSM().decode_snapshot([saved.read_bytes()])
     with pytest.raises(CorruptLog):
         await restarted(tmp_path / "raft")
+
+
+async def test_an_emptied_older_segment_is_noticed(tmp_path: Path, autojump_clock) -> None:
+    with pytest.raises(FilesLost, match=r"overwritten .* saved its state"):
+        await run_and_meddle(tmp_path, ": > $(ls raft/log/* | head -1)", writes=False)
+
+
+async def test_an_emptied_snapshot_is_replaced(tmp_path: Path, autojump_clock) -> None:
+    async with alone(tmp_path / "raft") as (raft, _):
+        await write_old(raft)
+        shell(": > $(ls raft/snapshots/*/state.bin)", tmp_path)
+        await trio.sleep(2)
+
+    assert OLD == await restarted(tmp_path / "raft")
+
+
+def test_a_rescue_needs_only_the_space_of_the_deleted_files() -> None:
+    fs = FakeFileSystem()
+    with DataFolder.open("/raft", IDS[0], fs=fs, segment_bytes=1024) as folder:
+        folder.log.write(None, [entry(1, 1, bytes(300))])
+        tail, happened = folder.log.files()[0], []
+        close, tail.close = tail.close, lambda: (happened.append("closed"), close())
+        fs.delete("/raft/log")
+        fs.after_change = lambda: happened.append("written")
+        rescue(folder, Loss.DELETED, {})
+
+    assert "closed" == happened[0]
+
+
+async def test_the_state_is_saved_if_the_log_cannot_be(
+    tmp_path: Path, autojump_clock, monkeypatch
+) -> None:
+    def refuse(*_):
+        raise DiskFull("no space")
+
+    monkeypatch.setattr("raft_over_libp2p.storage.rescue.replace_file", refuse)
+    with pytest.raises(FilesLost, match=r"deleted .* saved its state as"):
+        await run_and_meddle(tmp_path, "rm raft/log/*", writes=False)
+
+    newest = max((tmp_path / "raft/snapshots").iterdir(), key=lambda p: int(p.name.split("-")[1]))
+    assert OLD == ListFSM().decode_snapshot([(newest / "state.bin").read_bytes()])
 
 
 def test_a_vote_in_a_deleted_file_is_not_durable(tmp_path: Path) -> None:
