@@ -154,7 +154,7 @@ async def _run(
                 await _run_once(daemon, peer, connections, signals, has_started)
             except* tuple(next_steps) as errors:
                 error = first_error(errors)
-                logger.warning("%s. %s", str(error).removesuffix("."), next_steps.pop(type(error)))
+                logger.warning("%s. %s", error, next_steps.pop(type(error)))
             if signals.stop.is_set():
                 return
             peer = _read_peer(daemon)

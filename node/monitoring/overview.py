@@ -503,11 +503,9 @@ def _may_fail(
     has_leader = any(member["role"] == "leader" for member in members)
     if not has_leader and not topology.can_elect([v["id"] for v in voters], configuration.quorum()):
         return -1
-    behind = {
-        peer
-        for peer, seen in (led.members if led else {}).items()
-        if seen.lag_entries and seen.problem and Cause.SLOW_RAFT_DISK not in causes_in(seen.problem)
-    }
+    slow = {voter["id"] for voter in voters if voter.get("is_disk_slow")}
+    seen = led.members if led else {}
+    behind = {peer for peer, each in seen.items() if each.lag_entries and each.problem} - slow
     # A Go leader tells no lag. A member that it cannot serve knows that it has got nothing.
     behind |= {v["id"] for v in voters if has_leader and v.get("not_ready") == "no-contact"}
     spare = [v["id"] for v in voters if v["disk"] != "full" and v["id"] not in hanging | behind]

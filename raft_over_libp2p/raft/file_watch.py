@@ -22,7 +22,7 @@ from raft_over_libp2p.storage.rescue import Loss, check_files, find_loss, rescue
 _log = logging.getLogger(__name__)
 _SETTLE_S: Final = 0.5
 """A program that deletes the folder needs a moment. Until it is done, it would delete the copies, too."""
-_IS_WHOLE: Final = "It has written them again, and can start on them."
+_IS_WHOLE: Final = "It has written them again, and can start on them"
 
 type CurrentState = Callable[[], tuple[SnapshotMeta, Iterable[bytes]] | None]
 """Returns a snapshot of the state machine, or None if that has no state of the log."""
@@ -68,7 +68,7 @@ class FileWatch:
         except StorageError as error:
             _log.warning("the files of %s cannot be saved: %s", folder.path, error)
         if not outcome and loss is Loss.DISPLACED:
-            outcome = "Put them back."
+            outcome = "Put them back"
         elif not outcome:
             outcome = f"{await self._keep_state(folder, state)} {REJOIN_ADVICE}"
         verb = "moved, replaced or unmounted" if loss is Loss.DISPLACED else loss.name.lower()

@@ -215,7 +215,7 @@ def rescued_advice(path: str) -> str:
     own, rescued = shlex.quote(path), shlex.quote(path + RESCUED_SUFFIX)
     return (
         f"The server has saved its own files in {rescued}. Delete that only to give them up. To "
-        f"continue with them, move {own} away if it exists, and then run: mv {rescued} {own}"
+        f"continue with them, move {own} away if it exists, and then run `mv {rescued} {own}`"
     )
 
 

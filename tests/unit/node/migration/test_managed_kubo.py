@@ -306,11 +306,8 @@ def test_relative_data_folder_becomes_absolute_for_go(peer):
     [
         ("ipfs_connector.ipfshttp.node_multiaddress", ""),
         ("ipfs_connector.ipfshttp.node_multiaddress", "/dns4/kubo/tcp/443/https"),
-        ("consensus.raft", None),
         ("consensus.crdt", {}),
-        ("informer.disk.metric_ttl", None),
         ("cluster.state_sync_interval", "0s"),
-        ("cluster.pubsub", {"d_factor": 0}),
         ("cluster.pubsub", _PUBSUB | {"heartbeat_interval": "0s"}),
         ("cluster.resource_manager", {"memory_limit_bytes": -1}),
         ("consensus.raft.commit_timeout", "999us"),
@@ -339,3 +336,21 @@ def test_setting_that_stops_go_is_refused_also_in_a_dry_run(peer, monkeypatch, n
     for ran in (peer.to_go("--dry-run"), peer.to_go()):
         assert (2, True) == (ran.code, ": Go " in ran.err), ran.err
     assert before == peer.contents()
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("consensus.raft", None),
+        ("informer.disk.metric_ttl", None),
+        ("cluster.pubsub", {"d_factor": 0}),
+    ],
+)
+def test_setting_that_go_needs_gets_its_default(peer, name, value):
+    for key in reversed(name.split(".")):
+        value = {key: value}
+    peer.change(value)
+
+    ran = peer.to_go()
+
+    assert (0, True) == (ran.code, f"defaults are added: {name}" in ran.err + ran.out), ran.err
