@@ -30,6 +30,7 @@ class TransferCheck:
         self._asked: dict[CallID, Term] = {}
         self._may_override = False
         self._round: Term | None = None
+        self.has_failed_snapshot = False
 
     # -- the leader's side
 
@@ -49,6 +50,12 @@ class TransferCheck:
         # On a slow disk, a transfer has the time of seven writes (rule 23).
         self._deadline = server.local_now() + min(max(timeout_s, 7 * write_s), 10 * timeout_s)
         self._late_turns = 0
+
+    def may_have_begun(self, server: Server) -> None:
+        """Record a transfer that the core has begun by itself, which it may once after a failed snapshot."""
+        if not self.is_open and (transfer := server.machine._state.transfer):
+            self.has_failed_snapshot = False
+            self.began(server, transfer.target)
 
     def ended(self, server: Server, ended: TransferEnded) -> None:
         """Record the end of a transfer. If ``server`` still leads, it must accept proposals again."""

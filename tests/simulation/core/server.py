@@ -409,7 +409,10 @@ class Server:
             now = self.local_now()
             if machine.next_timer() <= now:
                 machine.handle_timer(now)
-            again = self._do(machine.take_ready(), now)
+            ready = machine.take_ready()
+            if self.transfers.has_failed_snapshot and not self.is_go:
+                self.transfers.may_have_begun(self)
+            again = self._do(ready, now)
             self.turn_appends = 0
         if self.machine is not None:
             if self._heartbeats.calls:

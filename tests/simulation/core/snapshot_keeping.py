@@ -92,6 +92,7 @@ class SnapshotKeeping:
 
         def failed(reason: str) -> None:
             world.marks["snapshot not taken"] += 1
+            server.transfers.has_failed_snapshot = True
             server.deliver(SnapshotNotTaken(meta.index, reason))
 
         self._begin(_Job(Snapshot(meta, server.digest), done, failed, is_own=True))
