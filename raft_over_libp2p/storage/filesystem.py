@@ -50,6 +50,7 @@ _NO_SUCH_NAME: Final = _MISSING | {errno.ELOOP, errno.ENAMETOOLONG}
 _NO_FALLOCATE: Final = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 _NO_FULL_SYNC: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY})
 _OPEN_FLAGS: Final = os.O_CLOEXEC | os.O_NOFOLLOW
+_PEEK_FLAGS: Final = os.O_RDONLY | _OPEN_FLAGS | getattr(os, "O_NOATIME", 0)
 LOST_AND_FOUND: Final = "lost+found"
 """A directory that a new volume has, and that only root may read."""
 _ZEROS_AT_ONCE: Final = 1 << 20
@@ -442,7 +443,7 @@ class _RealFile:
 
     def path_shows(self, data: bytes, offset: int) -> bool:
         try:
-            descriptor = os.open(self.path, os.O_RDONLY | _OPEN_FLAGS)
+            descriptor = os.open(self.path, _PEEK_FLAGS)
             try:
                 return os.pread(descriptor, len(data), offset) == data
             finally:
