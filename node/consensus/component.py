@@ -527,7 +527,7 @@ class Consensus:
 
         """
         oplog, sender, pin = self._running_oplog(), self._running_sender(), checked_pin(pin)
-        if forwarded_by is None:
+        if forwarded_by is None and pin.expire_at is not None:
             try:
                 refuse_mistake(pin)
             except ValueError:  # Only this rare case needs the stored pin, which may be on disk.

@@ -130,7 +130,7 @@ class Log:
     @property
     def undurable_bytes(self) -> int:
         """Size of the entries that are not durable yet."""
-        return self.size_bytes(self.durable_index, self.last_index)
+        return self._ends[-1] - self._ends[self.durable_index - self._ends_from]
 
     def last_with_term_at_most(self, term: Term, before: Index) -> Index:
         """Return the last index below ``before`` whose term is at most ``term``; 0 if none.

@@ -565,7 +565,8 @@ class Driver:
             core.handle_timer(now)
         if self.recovery.take_probe(now) and self._has_room():
             self.disk_writer.probe()
-        self.files.check_if_due(now)
+        if self.files.check_at <= now:
+            self.files.check(now)
         self._forward(now)
         if self._forwarded.held:
             self.transport.send(self._forwarded.release(core, now))

@@ -38,9 +38,9 @@ class FileWatch:
         self._extras: dict[str, bytes] = {}
         self.check_at = trio.current_time() + limits.CHECK_FILES_S if self._folder else math.inf
 
-    def check_if_due(self, now: float) -> None:
+    def check(self, now: float) -> None:
         """Have the writer check the files, because only it knows which ones the log has."""
-        if self._folder and now >= self.check_at:
+        if self._folder:
             self.check_at = now + limits.CHECK_FILES_S
             self._writer.check(partial(check_files, self._folder, self._extras))
 

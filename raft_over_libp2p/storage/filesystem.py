@@ -396,11 +396,14 @@ class _RealFile:
 
     def pwrite(self, data: bytes, offset: int) -> None:
         rest = memoryview(data)
-        with _storage_errors("write", self.path, DurabilityLost):
+        try:
             while rest:
                 done = os.pwrite(self.descriptor, rest, offset)
                 rest = rest[done:]
                 offset += done
+        except OSError:  # Each commit passes here, and a context manager would slow it down.
+            with _storage_errors("write", self.path, DurabilityLost):
+                raise
 
     def fdatasync(self) -> None:
         _sync(self.descriptor, self.path, getattr(os, "fdatasync", os.fsync))

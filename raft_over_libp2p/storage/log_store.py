@@ -19,8 +19,8 @@ explains how incomplete batches are distinguished from damage.
 """
 
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -63,6 +63,25 @@ class _Run:
     records: list[tuple[int, int, int, int]] = field(default_factory=list)
 
 
+class _Writing:
+    """Rejects all later calls if a write in its block fails, because the disk's contents are unknown."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._is_lost = False
+
+    def check_usable(self) -> None:
+        if self._is_lost:
+            raise DurabilityLost(
+                f"{self._directory} is unusable, because an earlier write failed; stop the server"
+            )
+
+    __enter__ = check_usable
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        self._is_lost |= isinstance(error, DurabilityLost)
+
+
 class SegmentedLog:
     """A ``LogStore`` in files.
 
@@ -100,7 +119,7 @@ class SegmentedLog:
         self.last_batch = scan.last_batch
         """Number of the latest durable batch. Each write increases it by one."""
         self._remains_bytes = 0
-        self._is_lost = False
+        self._writing = _Writing(directory)
         # Protects the index and the table of segments. Never held during I/O.
         self._lock = threading.Lock()
         try:
@@ -141,7 +160,7 @@ class SegmentedLog:
         if high < low:
             return ()
         with self._lock:
-            self._check_usable()
+            self._writing.check_usable()
             self._check_kept(low)
             self._check_kept(high)
             runs = self._runs(low, high, max_bytes)
@@ -156,7 +175,7 @@ class SegmentedLog:
         return tuple(self.entries(index, index, 0)[0] for index in indexes)
 
     def write(self, truncate_from: Index | None, entries: Sequence[LogEntry]) -> None:
-        with self._writing():
+        with self._writing:
             first = self._index.last + 1 if truncate_from is None else truncate_from
             if not self._index.first <= first <= self._index.last + 1:
                 raise LocalProtocolError(
@@ -168,7 +187,7 @@ class SegmentedLog:
             self._append_batch(Index(first), entries)
 
     def reset(self, next_index: Index) -> None:
-        with self._writing():
+        with self._writing:
             if next_index < 1:
                 raise LocalProtocolError(f"a log cannot start at entry {next_index}")
             self._append_batch(next_index, (), is_reset=True)
@@ -176,7 +195,7 @@ class SegmentedLog:
 
     def remove_prefix(self, upto: Index) -> Index:
         """Delete the segments without entries after ``upto``, and return the new first index."""
-        with self._writing():
+        with self._writing:
             # Keep at least one segment with a batch. Without one, the log would look damaged.
             newest = self._tail.number - 1 if self._tail.is_empty else self._tail.number
             for number in sorted(self._segments):
@@ -187,7 +206,7 @@ class SegmentedLog:
         return self._index.first
 
     def check_space(self) -> None:
-        with self._writing():
+        with self._writing:
             # A batch without entries at the end of the log changes nothing.
             self._append_batch(Index(self._index.last + 1), ())
             if self._spare is None:
@@ -358,22 +377,6 @@ class SegmentedLog:
                 raise CorruptLog(
                     file.path, offset, f"entry {index} is malformed: {error}"
                 ) from error
-
-    @contextmanager
-    def _writing(self) -> Iterator[None]:
-        """Reject all later calls if a write or sync fails, because the disk's contents are unknown."""
-        self._check_usable()
-        try:
-            yield
-        except DurabilityLost:
-            self._is_lost = True
-            raise
-
-    def _check_usable(self) -> None:
-        if self._is_lost:
-            raise DurabilityLost(
-                f"{self._directory} is unusable, because an earlier write failed; stop the server"
-            )
 
     def _check_kept(self, index: Index) -> None:
         if not self._index.has(index):

@@ -383,7 +383,7 @@ FAULTS = (
     _fault(
         "an idle server does not look at its files",
         "raft.driver:Driver._take_input",
-        "self.files.check_if_due(now)",
+        "self.files.check(now)",
         "self.files.check_at = math.inf",
         lost_files.KEPT,
         world=_LOST_FILES,
