@@ -237,7 +237,7 @@ class Folder:
         return self.has_own_settings() or exists(self.member_file)
 
     def has_own_settings(self) -> bool:
-        """Tell whether service.json stems from ``raft-node init``, and not from Go's."""
+        """Tell whether ``raft-node init`` wrote service.json, and not ``ipfs-cluster-service init``."""
         # Every `raft-node init` writes this key, and Go's init does not.
         return "bootstrap" in ServiceJSON.read(self.service_json).table(("consensus", "raft_node"))
 

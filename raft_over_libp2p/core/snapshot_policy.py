@@ -186,7 +186,7 @@ class SnapshotPolicy:
             self._taking = ready.take_snapshot = self.describe_applied()
 
     def describe_applied(self) -> SnapshotMeta:
-        """Describe a snapshot of the applied entries.
+        """Return the index, term and configuration of a snapshot of the applied entries.
 
         It contains the configuration in force at its index, which may not be the latest.
         """

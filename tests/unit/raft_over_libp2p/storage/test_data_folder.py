@@ -156,7 +156,7 @@ def test_a_new_volume_is_made_private_and_used(tmp_path: Path, mode: int) -> Non
 
 
 def test_a_readable_volume_of_another_owner_is_used(tmp_path: Path, monkeypatch) -> None:
-    """Kubernetes gives a pod such a volume."""
+    """A volume of a Kubernetes pod belongs to root, so the peer cannot change its mode."""
     monkeypatch.setattr(RealFileSystem, "make_private", lambda *_: None)
     monkeypatch.setattr(RealFileSystem, "take_group_rights", lambda *_: None)
     tmp_path.chmod(0o775)
