@@ -117,7 +117,7 @@ def pin_of_unpacked(value: object) -> Pin:
 
 def pack_strings(items: Sequence[bytes]) -> bytes:
     """Encode a list of byte strings."""
-    return go_msgpack.pack_array(list(map(go_msgpack.pack_bytes, items)))
+    return go_msgpack.pack_array(list(map(go_msgpack.pack_bytes, items))) if items else _NO_ITEMS
 
 
 def pack_metadata(metadata: Mapping[str, str]) -> bytes:
@@ -149,6 +149,8 @@ def _read_origins(value: object) -> tuple[bytes, ...] | None:
 
 
 def _read_strings(value: object, check: Callable[[bytes], None]) -> tuple[bytes, ...] | None:
+    if value == ():  # Most lists are empty.
+        return ()
     items = go_msgpack.read_list(value)
     if items is None:
         return None
@@ -173,6 +175,7 @@ def _read_metadata(value: object) -> dict[str, str] | None:
     return {go_msgpack.read_text(key): go_msgpack.read_text(item) for key, item in value}
 
 
+_NO_ITEMS: Final = go_msgpack.pack_array(())
 _CID_KEY: Final = b"\xa1c"
 _KEYS_NULLABLE: Final = frozenset({b"\xa2ua", b"\xa1m", b"\xa1g", b"\xa1a", b"\xa1e", b"\xa1i"})
 """Fields that Go omits only if they are None, and not if they are empty or zero."""

@@ -156,6 +156,8 @@ def _cid_or_none(cid: bytes) -> bytes | None:
 
 def _int32(number: int) -> int:
     """Truncate a number as Go's ``int32(x)`` does."""
+    if -_INT32_SIGN <= number < _INT32_SIGN:
+        return number
     return (number + _INT32_SIGN) % (2 * _INT32_SIGN) - _INT32_SIGN
 
 
