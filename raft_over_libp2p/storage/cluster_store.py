@@ -238,7 +238,7 @@ class ClusterFiles(ClusterStore):
         if fs.exists(self._record_path):
             self.record = self._read(self._record_path, ClusterRecord)
         self._history_path = f"{path}/HISTORY"
-        self.log_identity = LogIdentity(folder_id.hex())
+        self.log_identity = self._first_identity = LogIdentity(folder_id.hex())
         if fs.exists(self._history_path):
             self.log_identity = self._read(self._history_path, LogIdentity)
         if fs.exists(self.member_file.path):
@@ -264,19 +264,28 @@ class ClusterFiles(ClusterStore):
             return ""  # Even an unreadable file shows that a member ran here.
         return found.cluster_id if found.peer_id == self.server_id else None
 
+    def contents(self) -> dict[str, bytes]:
+        """Return the path and the contents of each file that this store has in the data folder."""
+        files = {}
+        if self.record != ClusterRecord():
+            files[self._record_path] = _encode(self.record)
+        if self.log_identity != self._first_identity:
+            files[self._history_path] = _encode(self.log_identity)
+        return files
+
     def save(self, record: ClusterRecord) -> None:
         if record != self.record:
-            replace_file(self._fs, self._record_path, msgspec.json.encode(record) + b"\n")
+            replace_file(self._fs, self._record_path, _encode(record))
         member_of = record.cluster_id if record.is_settled else ""
         if record.floor is not None and member_of != self.member_of:
-            data = msgspec.json.encode(_Membership(self.server_id, member_of)) + b"\n"
+            data = _encode(_Membership(self.server_id, member_of))
             self._write_outside(self.member_file.path, data, "loss")
             self.member_of = member_of
         self.record = record
 
     def begin_history(self) -> None:
         super().begin_history()
-        replace_file(self._fs, self._history_path, msgspec.json.encode(self.log_identity) + b"\n")
+        replace_file(self._fs, self._history_path, _encode(self.log_identity))
 
     def note_contradiction(self) -> None:
         data = f"{token_hex(16)}\n".encode()
@@ -291,6 +300,10 @@ class ClusterFiles(ClusterStore):
         except StorageError as error:
             # The data folder may be the only one that this program can write to.
             _log.warning("%s; so a %s of %s is harder to detect", error, event, self.path)
+
+
+def _encode(value: object) -> bytes:
+    return msgspec.json.encode(value) + b"\n"
 
 
 def _fork_id(data: bytes) -> str:

@@ -19,11 +19,8 @@ from contextlib import ExitStack, closing
 from enum import Enum, auto
 from typing import Final
 
-import msgspec
-
 from raft_over_libp2p import limits
 from raft_over_libp2p.errors import FilesLost, StorageError
-from raft_over_libp2p.storage.cluster_store import ClusterRecord, LogIdentity
 from raft_over_libp2p.storage.data_folder import RESCUED_SUFFIX, DataFolder, encode_format
 from raft_over_libp2p.storage.filesystem import File, FileSystem, Place, read_file, replace_file
 
@@ -50,9 +47,8 @@ def check_files(folder: DataFolder, extras: dict[str, bytes]) -> bool:
         FilesLost: another file that a restart needs is not.
 
     """
-    found = _read_extras(
-        folder
-    )  # The checks below prove that no deletion of the folder has cut it short.
+    # Read these first: the checks below then prove that none is missing because the folder was deleted.
+    found = _read_extras(folder)
     folder.log.check_files()
     folder.stable.check_file()
     for path in _small_files(folder):
@@ -121,12 +117,8 @@ def _open_files(folder: DataFolder) -> list[File]:
 
 
 def _small_files(folder: DataFolder) -> dict[str, bytes]:
-    """Return the contents of the files that the server knows by heart, with ``FORMAT`` last."""
-    files, cluster = {}, folder.cluster
-    if cluster and cluster.record != ClusterRecord():
-        files[f"{folder.path}/CLUSTER"] = msgspec.json.encode(cluster.record) + b"\n"
-    if cluster and cluster.log_identity != LogIdentity(folder.folder_id.hex()):
-        files[f"{folder.path}/HISTORY"] = msgspec.json.encode(cluster.log_identity) + b"\n"
+    """Return the contents of the files that the server keeps in memory, with ``FORMAT`` last."""
+    files = folder.cluster.contents() if folder.cluster else {}
     return files | {f"{folder.path}/FORMAT": encode_format(folder.server_id, folder.folder_id)}
 
 
