@@ -137,3 +137,17 @@ def test_sole_peer_keeps_its_pins_when_its_folder_is_deleted_under_it(tmp_path: 
         daemon.kill()
         daemon.start()
         daemon.wait_until(lambda status: status["pins"] == 2)
+
+
+def test_peer_exits_at_the_second_deletion_and_still_has_its_pins(tmp_path: Path) -> None:
+    with made_peers(tmp_path) as [daemon]:
+        start_with_a_pin([daemon], joins=False)
+        shutil.rmtree(daemon.folder / "raft")
+        daemon.wait_for("The peer starts again")
+        daemon.wait_until(lambda status: status["leader"] and status["pins"] == 1)
+
+        shutil.rmtree(daemon.folder / "raft")
+
+        assert 1 == daemon.wait()
+        daemon.start()
+        daemon.wait_until(lambda status: status["pins"] == 1)

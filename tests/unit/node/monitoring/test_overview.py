@@ -2,7 +2,7 @@
 
 import json
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from unittest.mock import patch
 
 import pytest
@@ -165,9 +165,26 @@ async def test_voter_is_no_reserve_once_its_disk_hangs(write_s: float, may_fail:
     assert may_fail == body["may_fail"]
 
 
+@pytest.mark.parametrize(("not_ready", "may_fail"), [(None, 1), ("no-contact", 0)])
+async def test_voter_that_never_heard_from_the_leader_is_no_reserve(not_ready, may_fail) -> None:
+    # Like a Go leader, this one reports no lag of its followers.
+    consensus = FakeConsensus(role=Role.FOLLOWER, leader=B, unreachable=())
+    client = Reporting({C: not_ready})
+
+    body = await fake_overview(consensus, FakeDirectory(), FakeTracker(), client).gather()
+
+    assert may_fail == body["may_fail"]
+
+
+@dataclass
 class Reporting:
-    async def call(self, *_: object, **__: object) -> bytes:
-        return encode_report(PeerReport(has_ipfs=False, is_disk_full=False, leader=None))
+    not_ready: dict = field(default_factory=dict)
+
+    async def call(self, peer: PeerID, *_: object, **__: object) -> bytes:
+        report = PeerReport(
+            has_ipfs=False, is_disk_full=False, leader=None, not_ready=self.not_ready.get(str(peer))
+        )
+        return encode_report(report)
 
 
 @pytest.mark.slow
