@@ -49,11 +49,6 @@ def checked_pin(pin: Pin) -> Pin:
     return pin
 
 
-def is_of_daemon(member_file: MemberFile | None) -> bool:
-    """Tell whether ``member_file`` advises an operator. A daemon refuses wrong settings by itself."""
-    return member_file is not None and bool(member_file.fork_advice)
-
-
 def default_member_file(data_folder: Path) -> MemberFile:
     """Return the member file beside ``data_folder``. Its advice names the calls of ``Consensus``."""
     return MemberFile(

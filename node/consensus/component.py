@@ -32,7 +32,6 @@ from node.consensus.arguments import (
     checked_pin,
     default_member_file,
     founder_multiaddrs,
-    is_of_daemon,
     peer_multiaddr,
 )
 from node.consensus.bare_member import BareMember
@@ -364,8 +363,9 @@ class Consensus:
                 config = guard_against_strangers(
                     self._config.raft, founder_ids, has_secret=self._has_secret
                 )
+                is_daemon = self._cluster_store.member_file.program_checks_peers
                 may_be_led = self._has_secret or config.trusted_peers or founders is not None
-                if not (may_be_led or self._opened_index or is_of_daemon(member_file)):
+                if not (may_be_led or self._opened_index or is_daemon):
                     raise ValueError(_NO_LEADERS)
                 self._cluster_store.first_state = fingerprint_to_tell(folder, self._initial_state)
                 self._membership.remember_founders(founders or (), self.peer_id)
@@ -375,7 +375,7 @@ class Consensus:
                 ):
                     self._tasks = nursery
                     raft = self._oplog.raft
-                    if not is_of_daemon(member_file):
+                    if not is_daemon:
                         check_not_alone(raft._driver, founder_ids, "log_add_peer")  # noqa: SLF001
                     raft._forms_without_trio = _FORMS_WITHOUT_TRIO  # noqa: SLF001
                     raft._follows_confirmed_members = config != self._config.raft  # noqa: SLF001

@@ -38,6 +38,7 @@ def member_file_of(config: NodeConfig, own: str) -> MemberFile:
         "`raft-node state cleanup --forget-cluster`, and start it",
         fork_advice=_fork_advice(config, own),
         old_copy_advice=_old_copy_advice(config, own),
+        program_checks_peers=True,
         is_joining=is_joining and not config.is_bootstrapped,
     )
 

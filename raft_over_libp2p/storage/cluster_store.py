@@ -101,6 +101,9 @@ class MemberFile:
     ``log_id`` followed by ``fork_id``. A shorter log is an old copy, on which the server does not start."""
     old_copy_advice: str = ""
     """The commands that return the server after that refusal; by default library calls."""
+    program_checks_peers: bool = False
+    """Whether the program refuses wrong founders by itself, and names the peers that may add this one, as
+    a daemon does. ``Consensus.open`` then leaves out its own refusals of both."""
 
     @property
     def fork_path(self) -> str:

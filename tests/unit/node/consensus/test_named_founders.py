@@ -14,7 +14,8 @@ from tests.support.node.world import FIVE_PEERS, a_world, pin
 
 A, B, C, D, _ = FIVE_PEERS
 OPEN = {"has_secret": False}
-OF_A_DAEMON = MemberFile("/peer/raft.member", fork_advice="commands")
+OF_A_DAEMON = MemberFile("/peer/raft.member", program_checks_peers=True)
+WITH_OWN_ADVICE = MemberFile("/peer/raft.member", fork_advice="Ask the administrator.")
 
 
 def trusting(*peers: object) -> dict[str, object]:
@@ -22,7 +23,7 @@ def trusting(*peers: object) -> dict[str, object]:
 
 
 async def is_taken(peer: Consensus, by: Consensus) -> bool:
-    """Let ``by`` try to add ``peer``, and tell whether ``peer`` gets its log."""
+    """Tell whether the leader ``by`` can add ``peer`` to its own cluster."""
     await by.log_pin(pin("foreign"))
     with suppress(RaftError):
         await by.raft.join(str(peer.peer_id), timeout_s=20)
@@ -133,7 +134,7 @@ async def test_cluster_of_one_refuses_other_founders_and_keeps_its_pins(
             await alone.log_pin(pin("a"))
 
         with pytest.raises(LocalProtocolError, match=rf"cluster of one.*{B}.*log_add_peer"):
-            async with world.peer(A, founders):
+            async with world.peer(A, founders, member_file=WITH_OWN_ADVICE):
                 pytest.fail("the block began")
 
         for same in ([], [A], None):
