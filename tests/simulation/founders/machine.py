@@ -106,7 +106,7 @@ class Machine:
     def __post_init__(self) -> None:
         self._name = f"n{len(self.world.machines) + 1}"
         self.applied: dict[str, int] = {}
-        """The applied index of each log at the last crash. A real record of pins is never ahead of it."""
+        """The highest index that this server had applied from each log when it last crashed."""
         self._renew(keeps_key=False)
 
     def __repr__(self) -> str:

@@ -132,7 +132,7 @@ async def test_wiped_founder_yields_nothing_until_its_cluster_returns(
 
 
 async def test_wiped_founder_that_votes_for_a_late_founder_yields_nothing(autojump_clock) -> None:
-    """The vote admits it as a founder, but two of five elect nobody."""
+    """Its vote admits the wiped peer as a founder. Two of five voters still elect no leader."""
     without_pre_votes = {"raft": RaftConfig(pre_vote_disabled=True)}
     async with a_world(FIVE_PEERS) as world:
         async with AsyncExitStack() as stack:
