@@ -11,7 +11,7 @@ STRANGER_LEADS = fault_of(
     "state.is_blank or has_our_vote",
     "True or has_our_vote",
     "a stranger moves no term",
-    first_seed=14,
+    first_seed=42,
 )
 SECOND_LEADER = fault_of(
     "a second leader of a term is followed",
