@@ -76,8 +76,8 @@ STORAGE_FAULTS = (
     _fault(
         "a start trusts what it read",
         "log_scan:_make_durable",
-        "tail.file.close()",
-        "scan.segments[-1].capacity = tail.file.size()\n    return",
+        "batches = tail.file.pread(",
+        "tail.capacity = tail.file.size()\n    return\n    batches = tail.file.pread(",
         first_seed=405,
     ),
     _fault(
