@@ -9,6 +9,7 @@ import pytest
 from tests.support.long_cases import first_in_ci
 from tests.support.node.fakes import CID_V0
 from tests.support.processes.daemons import Daemon, made_peers, pins_of
+from tests.support.waiting import until
 from tests.system.daemon.steps import lose, pin_large
 
 pytestmark = pytest.mark.timeout(180)
@@ -138,16 +139,14 @@ def test_sole_peer_keeps_its_pins_when_its_folder_is_deleted_under_it(tmp_path: 
         daemon.start()
         daemon.wait_until(lambda status: status["pins"] == 2)
 
-
-def test_peer_exits_at_the_second_deletion_and_still_has_its_pins(tmp_path: Path) -> None:
-    with made_peers(tmp_path) as [daemon]:
-        start_with_a_pin([daemon], joins=False)
+        # One process restarts its peer only once, so it exits at its second deletion.
+        restarts = daemon.said().count("The peer starts again")
         shutil.rmtree(daemon.folder / "raft")
-        daemon.wait_for("The peer starts again")
-        daemon.wait_until(lambda status: status["leader"] and status["pins"] == 1)
-
+        until(lambda: daemon.said().count("The peer starts again") > restarts, within_s=60)
+        daemon.wait_until(lambda status: status["leader"] and status["pins"] == 2)
         shutil.rmtree(daemon.folder / "raft")
 
         assert 1 == daemon.wait()
+        assert re.search(r"(?m)^error: files of .* were deleted", daemon.said())
         daemon.start()
-        daemon.wait_until(lambda status: status["pins"] == 1)
+        daemon.wait_until(lambda status: status["pins"] == 2)
