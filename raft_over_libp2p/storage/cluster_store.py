@@ -102,8 +102,8 @@ class MemberFile:
     old_copy_advice: str = ""
     """The commands that return the server after that refusal; by default library calls."""
     program_checks_peers: bool = False
-    """Whether the program refuses wrong founders by itself, and names the peers that may add this one, as
-    a daemon does. ``Consensus.open`` then leaves out its own refusals of both."""
+    """Set by a daemon, which checks its founders and its trusted peers by itself. ``Consensus.open`` then
+    accepts other founders for a cluster of one, and a joining peer without a secret or ``trusted_peers``."""
 
     @property
     def fork_path(self) -> str:
@@ -268,7 +268,7 @@ class ClusterFiles(ClusterStore):
         return found.cluster_id if found.peer_id == self.server_id else None
 
     def contents(self) -> dict[str, bytes]:
-        """Return the path and the contents of each file that this store has in the data folder."""
+        """Return the contents of ``CLUSTER`` and ``HISTORY`` by path. A file not yet written is left out."""
         files = {}
         if self.record != ClusterRecord():
             files[self._record_path] = _encode(self.record)

@@ -401,7 +401,7 @@ class _RealFile:
                 done = os.pwrite(self.descriptor, rest, offset)
                 rest = rest[done:]
                 offset += done
-        except OSError:  # Each commit passes here, and a context manager would slow it down.
+        except OSError:  # A context manager around the loop would slow down each commit.
             with _storage_errors("write", self.path, DurabilityLost):
                 raise
 

@@ -64,7 +64,11 @@ class _Run:
 
 
 class _Writing:
-    """Rejects all later calls if a write in its block fails, because the disk's contents are unknown."""
+    """A context manager around each write of the log.
+
+    After one write has raised ``DurabilityLost``, the disk's contents are unknown. So each later write
+    and read of the log raises that error, too.
+    """
 
     def __init__(self, directory: str) -> None:
         self._directory = directory

@@ -47,7 +47,7 @@ def check_files(folder: DataFolder, extras: dict[str, bytes]) -> bool:
         FilesLost: another file that a restart needs is not.
 
     """
-    # Read these first: the checks below then prove that none is missing because the folder was deleted.
+    # A deleted folder would seem to have no extra files. Reading them before the checks rules that out.
     found = _read_extras(folder)
     folder.log.check_files()
     folder.stable.check_file()
@@ -117,7 +117,10 @@ def _open_files(folder: DataFolder) -> list[File]:
 
 
 def _small_files(folder: DataFolder) -> dict[str, bytes]:
-    """Return the contents of the files that the server keeps in memory, with ``FORMAT`` last."""
+    """Return the contents of ``CLUSTER``, ``HISTORY`` and ``FORMAT`` by path, as far as they should exist.
+
+    ``FORMAT`` comes last, because it marks a folder as complete.
+    """
     files = folder.cluster.contents() if folder.cluster else {}
     return files | {f"{folder.path}/FORMAT": encode_format(folder.server_id, folder.folder_id)}
 

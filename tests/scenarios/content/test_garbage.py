@@ -256,7 +256,7 @@ async def test_collection_finds_a_gap_in_a_stream_of_pins(cluster: Cluster) -> N
 
     async def stream() -> None:
         for file in files:
-            # The pin comes first, because a collection rightly deletes blocks that have no pin yet.
+            # Pin before adding the blocks, because garbage collection may delete any unpinned block.
             await pin(member, file.cid, member)
             member.kubo.add_blocks(file.blocks)
             pinned.append(file)

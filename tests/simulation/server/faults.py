@@ -88,7 +88,7 @@ FAULTS = (
         "self.member_of is not None",
         "False",
         *_LOST,
-        "a restart removes nothing",  # Its subscriber gets the empty state of the second cluster.
+        "a restart removes nothing",  # The wiped founder's changes() yields an empty state.
         world=_world("wipe", "partition", member_file_survives=1, pause_s=0.5, reaction_s=6),
     ),
     _fault(

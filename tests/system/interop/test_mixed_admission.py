@@ -98,7 +98,7 @@ def test_sole_founder_with_only_its_key_stops_when_its_go_members_contact_it(
             lambda status: [m["suffrage"] for m in status["members"]] == ["voter"] * 3
         )
         lose(founder, only_key_survives=True)
-        # As after a new `init`. Without this file, the founder refuses to start by itself.
+        # A founder without a peerstore file refuses to start. This one must run, so that Go contacts it.
         (founder.folder / "peerstore").touch()
 
         founder.start()

@@ -23,7 +23,7 @@ def trusting(*peers: object) -> dict[str, object]:
 
 
 async def is_taken(peer: Consensus, by: Consensus) -> bool:
-    """Tell whether the leader ``by`` can add ``peer`` to its own cluster."""
+    """Have the leader of another cluster try to add ``peer``. Return whether ``peer`` has joined it."""
     await by.log_pin(pin("foreign"))
     with suppress(RaftError):
         await by.raft.join(str(peer.peer_id), timeout_s=20)

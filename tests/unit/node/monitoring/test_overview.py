@@ -167,7 +167,7 @@ async def test_voter_is_no_reserve_once_its_disk_hangs(write_s: float, may_fail:
 
 @pytest.mark.parametrize(("not_ready", "may_fail"), [(None, 1), ("no-contact", 0)])
 async def test_voter_that_never_heard_from_the_leader_is_no_reserve(not_ready, may_fail) -> None:
-    # Like a Go leader, this one reports no lag of its followers.
+    # The fake leader reports no lag of its followers, and neither does a Go leader.
     consensus = FakeConsensus(role=Role.FOLLOWER, leader=B, unreachable=())
     client = Reporting({C: not_ready})
 
