@@ -47,7 +47,8 @@ def check_files(folder: DataFolder, extras: dict[str, bytes]) -> bool:
         FilesLost: another file that a restart needs is not.
 
     """
-    # A deleted folder would seem to have no extra files. Reading them before the checks rules that out.
+    # Read the program's files first. If the folder is deleted meanwhile, the checks below raise, and
+    # ``extras`` keeps its earlier copies for the rescue.
     found = _read_extras(folder)
     folder.log.check_files()
     folder.stable.check_file()
@@ -117,7 +118,7 @@ def _open_files(folder: DataFolder) -> list[File]:
 
 
 def _small_files(folder: DataFolder) -> dict[str, bytes]:
-    """Return the contents of ``CLUSTER``, ``HISTORY`` and ``FORMAT`` by path, as far as they should exist.
+    """Return the path and contents of each metadata file that the data folder should have.
 
     ``FORMAT`` comes last, because it marks a folder as complete.
     """

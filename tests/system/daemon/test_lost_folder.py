@@ -139,7 +139,7 @@ def test_sole_peer_keeps_its_pins_when_its_folder_is_deleted_under_it(tmp_path: 
         daemon.start()
         daemon.wait_until(lambda status: status["pins"] == 2)
 
-        # One process restarts its peer only once, so it exits at its second deletion.
+        # The daemon recovers by itself from one deletion of raft/. After a second one, it exits.
         restarts = daemon.said().count("The peer starts again")
         shutil.rmtree(daemon.folder / "raft")
         until(lambda: daemon.said().count("The peer starts again") > restarts, within_s=60)

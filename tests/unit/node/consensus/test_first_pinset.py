@@ -379,7 +379,7 @@ async def test_founder_that_cannot_be_compared_causes_a_warning(
 
 
 async def test_cluster_that_release_0_7_founded_with_a_state_goes_on(autojump_clock) -> None:
-    """Release 0.7 stored a first state only in later snapshots, so its log lacks those pins."""
+    """Release 0.7 did not write a founder's ``state`` argument to disk until its next snapshot."""
     first = Configuration.of_voters(*(ServerID(str(peer)) for peer in THREE))
     async with a_world(FIVE_PEERS) as world, AsyncExitStack() as stack:
         for peer in THREE:
