@@ -36,6 +36,7 @@ from raft_over_libp2p.types import Index, ServerID, Term
 from raft_over_libp2p.wire.protocols import FORWARD, OLD_FORWARD, READ_INDEX, protocol_of
 from raft_over_libp2p.wire.requests import encode_request
 from tests.support.node.socket_world import RAFT, RPC, Victim, World, answer, open_stream
+from tests.support.waiting import eventually
 from tests.system.hostile.messages import (
     every_request,
     leaders_requests,
@@ -215,14 +216,17 @@ async def open_and_drop(swarm: PeerSwarm, victim: Victim, count: int) -> None:
 
 async def flood(
     swarm: PeerSwarm, victim: Victim, beginnings: tuple[bytes, ...], count: int
-) -> None:
+) -> list[IMuxedStream]:
+    """Try to open ``count`` streams, and return those that took their first bytes."""
+    opened = []
     for number in range(count):
         try:
-            await open_stream(swarm, victim, beginnings[number % len(beginnings)])
+            opened.append(await open_stream(swarm, victim, beginnings[number % len(beginnings)]))
         except MuxedConnUnavailable, MuxedStreamError:
             await trio.sleep(0.001)
         if number % _GUST == 0:
             await trio.sleep(0.02)
+    return opened
 
 
 @dataclass
@@ -283,15 +287,27 @@ async def streams_of_a_program_held_open(world: World) -> None:
     leader, member = world.leader, world.followers[0]
     begun = preamble(_PROGRAMS) + bytes(32 * 1024)
     per_peer = host_limits.MAX_PROGRAM_STREAMS_PER_PEER
+    opened: list[IMuxedStream] = []
+
+    async def hold_open(swarm: PeerSwarm) -> None:
+        opened.extend(await flood(swarm, leader, (begun,), 2 * per_peer))
+
     async with _program_under_attack(world, 4) as (program, (bystander, *strangers)):
         async with trio.open_nursery() as nursery:
             for swarm in (member.swarm, *strangers):
-                nursery.start_soon(flood, swarm, leader, (begun,), 2 * per_peer)
-        await trio.sleep(1)
+                nursery.start_soon(hold_open, swarm)
+        # The leader takes one stream in each round of the scheduler, so hundreds are still queued.
+        # The count is final when each stream has reached the program or is reset.
+        await eventually(
+            lambda: sum(not stream.is_closed for stream in opened),
+            lambda still_open: still_open == program.waiting,
+            within_s=20,
+            explain=lambda: f"{program.waiting} streams have reached the program",
+        )
 
         # A stranger that starts late still gets its first streams.
         beyond = program.waiting - per_peer - host_limits.MAX_PROGRAM_STREAMS
-        assert 0 <= beyond <= host_limits.FIRST_PROGRAM_STREAMS
+        assert 0 <= beyond <= host_limits.FIRST_PROGRAM_STREAMS, program.waiting
         for swarm in (world.followers[1].swarm, bystander):
             await answer(swarm, leader, preamble(_PROGRAMS) + b"?")
         assert 2 == program.answered
