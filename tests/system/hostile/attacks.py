@@ -217,7 +217,7 @@ async def open_and_drop(swarm: PeerSwarm, victim: Victim, count: int) -> None:
 async def flood(
     swarm: PeerSwarm, victim: Victim, beginnings: tuple[bytes, ...], count: int
 ) -> list[IMuxedStream]:
-    """Try to open ``count`` streams, and return those that took their first bytes."""
+    """Try to open and write to ``count`` streams. Return the streams that raised no error."""
     opened = []
     for number in range(count):
         try:
@@ -296,8 +296,8 @@ async def streams_of_a_program_held_open(world: World) -> None:
         async with trio.open_nursery() as nursery:
             for swarm in (member.swarm, *strangers):
                 nursery.start_soon(hold_open, swarm)
-        # The leader takes one stream in each round of the scheduler, so hundreds are still queued.
-        # The count is final when each stream has reached the program or is reset.
+        # The leader accepts one stream per round of trio's scheduler, so some may still be queued.
+        # ``program.waiting`` is final once each stream has reached the handler or was reset.
         await eventually(
             lambda: sum(not stream.is_closed for stream in opened),
             lambda still_open: still_open == program.waiting,
