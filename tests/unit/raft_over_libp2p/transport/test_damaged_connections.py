@@ -123,10 +123,13 @@ async def test_damage_at_each_stage_raises_only_our_errors(kind: str, seed: int)
     """Both hosts go on, no wrong byte is read, and a later call works."""
     rng, sizes = Random(f"{kind} {seed}"), await sizes_of_stages(kind)
     cases = [(s, draw(rng, fault, sizes[s])) for s, fault in itertools.product(STAGES, FAULTS)]
+    # The cases share one event loop, and py-libp2p's QUIC needs much processor time. On a slow machine,
+    # twelve cases delay each other's packets until all take their healthy connections for dead.
+    at_once = trio.CapacityLimiter(2 if kind == "quic" else len(cases))
 
     async def run(damaged: object, damage: Damage) -> None:
         log.info("%s: %s", damaged.__name__, damage)
-        async with caller_on(kind) as caller:
+        async with at_once, caller_on(kind) as caller:
             with suppress(PeerUnreachable, StreamBroken, trio.TooSlowError):
                 for stage in STAGES:
                     if stage is damaged:
