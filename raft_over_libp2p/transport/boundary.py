@@ -29,11 +29,19 @@ class Boundary:
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
         if isinstance(error, Exception):
             if (ours := self._ours(error)) is not error:
-                raise ours from error
+                try:
+                    raise ours from error
+                finally:
+                    # The traceback has this frame. A reference cycle would keep the data of each failed
+                    # write in memory until the next full garbage collection.
+                    del ours
         elif isinstance(error, BaseExceptionGroup):
             errors, cancellation = error.split(Exception)
             if errors is not None and cancellation is not None:
-                raise cancellation from None
+                try:
+                    raise cancellation from None
+                finally:
+                    del cancellation
 
 
 def causes_of(error: BaseException) -> list[BaseException]:

@@ -148,14 +148,17 @@ async def _in_host_task[T](
     outcome: Future[T] = Future()
     scope, has_ended, has_left = trio.CancelScope(), trio.Event(), trio.Event()
     is_abandoned = True
+    # A stored error would form a reference cycle with its traceback, and keep the data of ``call`` in memory.
+    failure = "the host has stopped"
 
     async def run() -> None:
+        nonlocal failure
         with scope:
             try:
                 with _FAILURE:
                     outcome.set_result(result := await call())
             except ConnectionError as error:
-                outcome.set_exception(error)
+                failure = str(error)
                 return
             finally:
                 has_ended.set()
@@ -174,5 +177,5 @@ async def _in_host_task[T](
             scope.deadline = trio.current_time() + _ABANDONED_S
             has_left.set()
     if not outcome.done():
-        raise ConnectionError("the host has stopped")
+        raise ConnectionError(failure)
     return outcome.result()

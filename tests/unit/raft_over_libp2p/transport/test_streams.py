@@ -1,7 +1,9 @@
 """The adapter for plain py-libp2p hosts, which protects the transport from their faults."""
 
 import contextlib
+import gc
 import socket
+import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 
@@ -22,8 +24,9 @@ from raft_over_libp2p.transport.streams import (
     StreamBroken,
 )
 from raft_over_libp2p.types import ServerID
+from tests.support.raft.hosts import closes_sockets, running_host  # noqa: F401
 from tests.support.raft.stock_peers import stock_host
-from tests.unit.raft_over_libp2p.transport.echoes import know, refusing
+from tests.unit.raft_over_libp2p.transport.echoes import MESSAGE, echo, know, refusing
 
 NOBODY = ServerID("12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA")
 
@@ -48,6 +51,32 @@ async def adapter_pair() -> AsyncIterator[tuple[HostAdapter, HostAdapter, IHost,
 def silent() -> Iterator[Multiaddr]:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield Multiaddr(f"/ip4/127.0.0.1/tcp/{listener.getsockname()[1]}")
+
+
+@pytest.fixture
+def no_collection() -> Iterator[None]:
+    gc.disable()
+    yield
+    gc.enable()
+
+
+@pytest.mark.usefixtures("no_collection")
+@pytest.mark.parametrize("kind", ["own", "noise"])
+async def test_failed_write_frees_its_data_without_the_garbage_collector(kind: str) -> None:
+    """A leader sends megabytes to a stalled follower again and again, and full collections are rare."""
+    async with running_host(kind) as one, running_host(kind) as two:
+        HostAdapter(two).serve(echo)
+        know(one, id_of(two), *two.get_transport_addrs())
+        stream = await HostAdapter(one).open_stream(id_of(two), 20)
+        await stream.reset()
+        before = sys.getrefcount(MESSAGE)
+
+        with contextlib.suppress(StreamBroken):
+            await stream.write(MESSAGE, 20)
+            pytest.fail("the write succeeded")
+        await trio.lowlevel.checkpoint()
+
+        assert before == sys.getrefcount(MESSAGE)
 
 
 @pytest.mark.slow
