@@ -154,6 +154,7 @@ def test_names_that_a_member_stored_under_0_8_are_found_after_its_upgrade(
         old.stop()
         old.program = released
         old.start()
+        cluster.wait_until_ready()  # The next test needs both voters.
 
 
 @pytest.mark.parametrize("cluster", ["6f1cf11"], indirect=True)
