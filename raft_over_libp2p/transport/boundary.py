@@ -27,13 +27,13 @@ class Boundary:
         pass
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
+        # A raised exception refers to this frame, so a local variable that holds it makes a reference cycle.
+        # Without ``del``, the caller's buffers would stay in memory until the garbage collector runs.
         if isinstance(error, Exception):
             if (ours := self._ours(error)) is not error:
                 try:
                     raise ours from error
                 finally:
-                    # The traceback has this frame. A reference cycle would keep the data of each failed
-                    # write in memory until the next full garbage collection.
                     del ours
         elif isinstance(error, BaseExceptionGroup):
             errors, cancellation = error.split(Exception)

@@ -148,7 +148,8 @@ async def _in_host_task[T](
     outcome: Future[T] = Future()
     scope, has_ended, has_left = trio.CancelScope(), trio.Event(), trio.Event()
     is_abandoned = True
-    # A stored error would form a reference cycle with its traceback, and keep the data of ``call`` in memory.
+    # Keep only the message if ``call`` fails. Storing the exception in ``outcome`` would make a reference
+    # cycle, and the buffer of a failed write would stay in memory until the garbage collector runs.
     failure = "the host has stopped"
 
     async def run() -> None:

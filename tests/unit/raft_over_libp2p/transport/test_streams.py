@@ -63,7 +63,7 @@ def no_collection() -> Iterator[None]:
 @pytest.mark.usefixtures("no_collection")
 @pytest.mark.parametrize("kind", ["own", "noise"])
 async def test_failed_write_frees_its_data_without_the_garbage_collector(kind: str) -> None:
-    """A leader sends megabytes to a stalled follower again and again, and full collections are rare."""
+    """Otherwise a leader's memory grows with each batch that it fails to send to a stalled follower."""
     async with running_host(kind) as one, running_host(kind) as two:
         HostAdapter(two).serve(echo)
         know(one, id_of(two), *two.get_transport_addrs())
