@@ -123,8 +123,8 @@ async def test_damage_at_each_stage_raises_only_our_errors(kind: str, seed: int)
     """Both hosts go on, no wrong byte is read, and a later call works."""
     rng, sizes = Random(f"{kind} {seed}"), await sizes_of_stages(kind)
     cases = [(s, draw(rng, fault, sizes[s])) for s, fault in itertools.product(STAGES, FAULTS)]
-    # The cases share one event loop, and py-libp2p's QUIC needs much processor time. On a slow machine,
-    # twelve cases delay each other's packets until all take their healthy connections for dead.
+    # All cases run in one event loop, and py-libp2p's QUIC is CPU-heavy. With twelve QUIC cases at once, a slow
+    # machine answers later than ``SHORT_S``, so ``close_dead_connections`` closes healthy connections.
     at_once = trio.CapacityLimiter(2 if kind == "quic" else len(cases))
 
     async def run(damaged: object, damage: Damage) -> None:
@@ -254,3 +254,16 @@ async def test_boundary_drops_an_error_that_comes_with_a_cancellation() -> None:
             raise BaseExceptionGroup("", [cancelled, RuntimeError()]) from None
 
     assert scope.cancelled_caught
+
+
+async def test_cancellation_that_passes_a_boundary_is_in_no_reference_cycle() -> None:
+    with trio.CancelScope() as scope:
+        scope.cancel()
+        try:
+            await trio.lowlevel.checkpoint()
+        except trio.Cancelled as cancelled:
+            with pytest.raises(BaseExceptionGroup) as raised, OURS:
+                raise BaseExceptionGroup("", [cancelled, RuntimeError()]) from None
+
+    [boundary] = [entry for entry in raised.traceback if entry.name == "__exit__"]
+    assert raised.value not in boundary.locals.values()
