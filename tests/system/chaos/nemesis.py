@@ -24,6 +24,8 @@ _CHANGE_PAUSE_S: Final = 0.5
 _FULL_LOG_BYTES: Final = 64 * 1024
 """A log segment reaches this size after some hundred entries. Vote, snapshots and output are smaller."""
 _SUPERVISION_S: Final = 0.5
+_LAST_WORDS: Final = 3000
+"""How many characters of its output a report shows of a daemon that has ended. A traceback fits."""
 _LATE_REMOVAL_S: Final = 10.0
 """How long a request for a removal may be on its way after its caller has given up."""
 
@@ -91,6 +93,7 @@ class Nemesis:
             for peer in self._python:
                 if peer.is_meant_to_run and not peer.is_up and not waits_for_operator(peer):
                     end = f"{peer.member.name} ended by itself with exit code {peer.exit_code}"
+                    end += f", and said last:\n{peer.said()[-_LAST_WORDS:]}"
                     is_excused = peer.had_full_disk and not peer.has_answered
                     (self.not_started if is_excused else self.ended).append(end)
                     await _start_if_down(peer)
