@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+import trio
+
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused
 
 
@@ -14,13 +16,17 @@ def single_error() -> Iterator[None]:
 
     Ctrl-C can hit the task of a server, whose waiting calls then fail. Their errors are left out of the
     group, so that ``except KeyboardInterrupt`` works.
+
+    A block can fail just when its caller is cancelled. The cancellation is left out, too, because trio
+    raises it again at the caller's next checkpoint.
     """
     try:
         yield
     except BaseExceptionGroup as group:
-        exits, rest = group.split((KeyboardInterrupt, SystemExit))
+        errors = group.split(trio.Cancelled)[1] or group
+        exits, rest = errors.split((KeyboardInterrupt, SystemExit))
         has_only_exits = rest is None or rest.split(_is_of_a_stop)[1] is None
-        error: BaseException = exits if exits and has_only_exits else group
+        error: BaseException = exits if exits and has_only_exits else errors
         while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
             error = error.exceptions[0]
         if isinstance(error, BaseExceptionGroup):
