@@ -28,12 +28,13 @@ from node.monitoring.events import Events
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.configured_peers import connected_peers
 from node.peers.founders import Founders
-from node.peers.join import Joiner
+from node.peers.join import JOIN_PAUSES, Joiner
 from node.peers.leaving import Outcome, is_confirmed_member, leave
 from node.peers.returning import Return
 from node.rpc.client import RpcClient
 from node.rpc.ipfs_network import IPFSNetwork
 from node.swarm.addresses import SwarmAddresses, own_addresses
+from raft_over_libp2p.errors import DiskFull
 from raft_over_libp2p.host import PeerSwarm
 from raft_over_libp2p.host.endpoint import dnsaddr_name
 from raft_over_libp2p.raft.named_founders import has_founded_alone
@@ -141,12 +142,23 @@ class OwnMembership:
             asks_all=has_lost_state, is_non_voter=is_non_voter, network=self._network
         )
         if config.join_multiaddrs or self.founders:
-            self.note.write(Absence(is_non_voter=is_non_voter))
+            await self._write_note(Absence(is_non_voter=is_non_voter), joiner)
             await joiner.join()
             self.note.delete()
         else:
             self.note.delete()
             await joiner.wait_for_removal()
+
+    async def _write_note(self, absence: Absence, joiner: Joiner) -> None:
+        """Write the note. The peer is serving by now, so it waits for free space like any running peer."""
+        for pause_s in JOIN_PAUSES:
+            try:
+                self.note.write(absence)
+            except DiskFull as error:
+                joiner.report(f"this peer cannot join yet: {error}")
+                await trio.sleep(pause_s)
+            else:
+                return
 
     async def _return(self) -> None:
         joiner = self._joiner(asks_all=True, is_non_voter=self.note.read().is_non_voter)

@@ -45,7 +45,7 @@ from node.rpc.client import RpcClient
 from node.rpc.errors import RemoteError, RpcError
 from node.rpc.methods import NON_VOTERS
 from node.rpc.peer_description import PeerDescription
-from raft_over_libp2p.errors import StorageError
+from raft_over_libp2p.errors import DiskFull, StorageError
 from raft_over_libp2p.storage.filesystem import RealFileSystem
 from raft_over_libp2p.types import ServerID
 
@@ -144,7 +144,7 @@ class Return:
                     await self._joiner.ask(member, cluster)
                 elif member not in strangers:
                     unproven.append(cluster)
-            except AttemptFailed as error:
+            except (AttemptFailed, DiskFull) as error:
                 failures.append(str(error))
         for cluster in () if has_proof else unproven:
             # If this peer has a leader, the members may not know yet that it was added.

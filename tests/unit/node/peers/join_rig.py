@@ -31,6 +31,7 @@ class FakeSwarm:
     peer_id: PeerID
     known: dict[PeerID, list[str]] = field(default_factory=dict)
     connected: list[PeerID] = field(default_factory=list)
+    listen_addrs = ()
 
     async def connect(
         self, peer: PeerID, addresses: Sequence[Multiaddr] = (), *, timeout_s: float

@@ -4,10 +4,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import PurePosixPath
 from random import Random
+from types import SimpleNamespace
 
 import trio
 
 from keys.peer_id import PeerID
+from node.embedding.own_membership import OwnMembership
 from node.monitoring.connections import link_report
 from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.join import Joiner
@@ -70,6 +72,20 @@ class Pods:
     async def leave(self, peer: PeerID) -> Departure:
         client = RpcClient(self.world.swarm.host(peer))
         return await leave(self.world.peers[peer], client, self.note(peer))
+
+    async def join(self, peer: PeerID, member: PeerID) -> None:
+        """Let the new ``peer`` ask ``member`` to add it, as a daemon does at its start."""
+        config = SimpleNamespace(join_multiaddrs=[line(member)], is_non_voter=False, consensus=None)
+        await OwnMembership(
+            SimpleNamespace(config=config),
+            FakeSwarm(self.world, peer),
+            SimpleNamespace(own=["/ip4/127.0.0.9/tcp/9096"]),
+            self.world.peers[peer],
+            RpcClient(self.world.swarm.host(peer)),
+            SimpleNamespace(add=lambda _level, _subject, text: self.told.append(text)),
+            self.note(peer),
+            network=None,
+        ).run()
 
     async def rejoin(self, peer: PeerID) -> None:
         """Do what ``run_peer`` and its callers do with the note, on a disk in memory."""

@@ -165,6 +165,38 @@ async def test_a_peer_keeps_its_log_while_the_cluster_has_no_majority(
         assert pods.note(A).has_left()
 
 
+async def test_a_returning_peer_waits_for_free_space(autojump_clock: trio.abc.Clock) -> None:
+    async with running(A, B) as pods, trio.open_nursery() as nursery:
+        await pods.leave(A)
+        await pods.stop(A)
+        await pods.start(A)
+        disk = pods.world.disks[A]
+        disk.full_writes = range(disk.writes, disk.writes + 10**6)
+
+        nursery.start_soon(pods.rejoin, A)
+        await trio.sleep(30)
+
+        assert "no space" in pods.told[-1]
+        disk.full_writes = set()
+        await trio.sleep(30)
+        assert pods.world.leader.raft.configuration().is_voter(str(A))
+
+
+async def test_a_new_peer_waits_for_free_space(autojump_clock: trio.abc.Clock) -> None:
+    async with running(B) as pods, trio.open_nursery() as nursery:
+        await pods.start(A)
+        disk = pods.world.disks[A]
+        disk.full_writes = range(disk.writes, disk.writes + 10**6)
+
+        nursery.start_soon(pods.join, A, B)
+        await trio.sleep(30)
+
+        assert "no space" in pods.told[-1]
+        disk.full_writes = set()
+        await trio.sleep(30)
+        assert pods.world.leader.raft.configuration().is_voter(str(A))
+
+
 @pytest.mark.slow
 async def test_an_operator_can_add_a_peer_that_has_left(autojump_clock: trio.abc.Clock) -> None:
     async with running(A, B) as pods:
