@@ -70,6 +70,7 @@ from pinstate.state import PinState
 from raft_over_libp2p.changes import Changes
 from raft_over_libp2p.config import RaftConfig
 from raft_over_libp2p.core.status import CoreStatus
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     NoState,
     NotAMember,
@@ -658,7 +659,7 @@ class Consensus:
         deadline = trio.current_time() + timeout_s
         if oplog.raft.leader() is None:
             await oplog.raft.wait_for_leader(timeout_s=timeout_s)
-        await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
+        await oplog.raft.read_index(timeout_s=time_left_s(deadline))
         return oplog.log_head()
 
     @raises_node_errors
@@ -860,7 +861,7 @@ class Consensus:
         deadline = math.inf if timeout_s is None else trio.current_time() + timeout_s
         await raft.wait_for_leader(timeout_s=leader_timeout_s)
         last_index = raft.last_index
-        await raft.wait_for_sync(timeout_s=deadline - trio.current_time())
+        await raft.wait_for_sync(timeout_s=time_left_s(deadline))
         with trio.move_on_at(deadline):
             while not is_in_sync(raft.status().core, last_index):
                 await raft.changed()

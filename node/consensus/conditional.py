@@ -44,6 +44,7 @@ from pinstate.log_op import LogOp, LogOpType, OpCodec
 from pinstate.pin import Pin
 from pinstate.pin_protobuf import decode_pin, encode_pin
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     InconsistentState,
     NoState,
@@ -204,7 +205,7 @@ async def compare_and_send(
 
     async def send(op: LogOp) -> None:
         try:
-            left_s = deadline - trio.current_time()
+            left_s = time_left_s(deadline)
             await forwarder.call(leader, call_to_commit(op), timeout_s=left_s)
         except RaftError as error:
             errors.append(error)

@@ -23,6 +23,7 @@ from pinstate.listable import listable
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     NoLeader,
     NotLeader,
@@ -136,10 +137,10 @@ class Forwarder:
 
         async def run_once() -> T | R:
             leader = raft.leader() or await raft.wait_for_leader(
-                timeout_s=min(deadline - trio.current_time(), self._config.leader_timeout_s)
+                timeout_s=min(time_left_s(deadline), self._config.leader_timeout_s)
             )
             if leader == raft.server_id:
-                return await local(deadline - trio.current_time())
+                return await local(time_left_s(deadline))
             peer = PeerID.parse(leader)
             if peer == forwarded_by:
                 # Either that peer has just lost its leadership, or this peer does not know the new one.
@@ -147,7 +148,7 @@ class Forwarder:
             # The leader may change during the next waits. Its answer must not count for its successor.
             support, term = raft._leader_support, raft.current_term  # noqa: SLF001
             if before_call is not None:
-                await before_call(deadline - trio.current_time())
+                await before_call(time_left_s(deadline))
             if at_go_leader is None:
                 return await self._call_while_it_leads(raft, leader, remote, deadline)
             # A Go peer logs an error for each call of a method that it lacks.
@@ -155,7 +156,7 @@ class Forwarder:
                 with suppress(_NoSuchMethod):
                     return await self._call_while_it_leads(raft, leader, remote, deadline)
                 support.note_missing(remote.method, term)
-            return await at_go_leader(peer, deadline - trio.current_time())
+            return await at_go_leader(peer, time_left_s(deadline))
 
         return await self._retry(raft, run_once, deadline, forwarded_by)
 
@@ -175,7 +176,7 @@ class Forwarder:
             except (NotLeader, TransferInProgress, _LeaderUnavailable) as error:
                 if forwarded_by is not None and isinstance(error, TransferInProgress):
                     raise  # That peer tries again by itself. This one may stop after the transfer.
-                left_s = deadline - trio.current_time()
+                left_s = time_left_s(deadline)
                 if (
                     attempt >= self._config.commit_retries
                     or left_s <= self._config.commit_retry_delay_s
@@ -209,7 +210,7 @@ class Forwarder:
         with single_error():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(stop_if_replaced)
-                peer, left_s = PeerID.parse(leader), deadline - trio.current_time()
+                peer, left_s = PeerID.parse(leader), time_left_s(deadline)
                 replies.append(await self.call(peer, remote, timeout_s=left_s, is_sent=is_sent))
                 nursery.cancel_scope.cancel()
         if replies:

@@ -28,6 +28,7 @@ from node import limits
 from raft_over_libp2p.core.membership_change import ChangeKind
 from raft_over_libp2p.core.quorum import majority
 from raft_over_libp2p.core.ready import Role
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
@@ -90,12 +91,12 @@ async def change_voters(
         ChangeKind.REMOVE_SERVER: raft.remove_server,
     }[kind]
     while True:
-        checked = await check_change(raft, kind, member, timeout_s=deadline - trio.current_time())
+        checked = await check_change(raft, kind, member, timeout_s=time_left_s(deadline))
         if before_change is not None:
             await before_change(checked)
         index = checked.configuration_index
         try:
-            return await change(member, prev_index=index, timeout_s=deadline - trio.current_time())
+            return await change(member, prev_index=index, timeout_s=time_left_s(deadline))
         except ChangeConflict:
             if raft.status().core.configuration_index == index:
                 raise
@@ -182,7 +183,7 @@ def no_majority(
 
 async def committed_status(raft: Raft[Any, Any], deadline: float) -> CoreStatus:
     """Return the status of this leader once no change is open. Errors are those of :func:`check_change`."""
-    await raft.verify_leader(timeout_s=round(deadline - trio.current_time(), 3))
+    await raft.verify_leader(timeout_s=round(time_left_s(deadline), 3))
     end = _end_of_wait(raft, deadline)
     while not (core := raft.status().core).configuration_committed and core.role is Role.LEADER:
         if trio.current_time() >= end:
@@ -208,7 +209,7 @@ async def _working(
     """
     end = _end_of_wait(raft, deadline)
     with suppress(OutcomeUnknown):
-        await raft.barrier(timeout_s=end - trio.current_time())
+        await raft.barrier(timeout_s=time_left_s(end))
     while True:
         core = raft.status().core
         if core.role is not Role.LEADER or core.term != before.term:

@@ -45,6 +45,7 @@ from node.rpc.peer_report import RelayReport
 from node.rpc.wire import ErrorType
 from pinstate.log_op import LogOp, LogOpType
 from raft_over_libp2p.core.membership_change import ChangeKind
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ChangeInProgress,
     NoLeader,
@@ -201,16 +202,16 @@ class ClusterMembership:
         if server_id != oplog.raft.server_id and (op is not None or not is_member):
             await self._reach(peer, op, timeout_s)
         if is_voter and not is_member:
-            left_s = deadline - trio.current_time()
+            left_s = time_left_s(deadline)
             await check_change(oplog.raft, ChangeKind.ADD_STAGING, server_id, timeout_s=left_s)
         if op is not None:
-            await oplog.commit_op(op, timeout_s=deadline - trio.current_time())
+            await oplog.commit_op(op, timeout_s=time_left_s(deadline))
         if is_member:
             return
         try:
             if is_voter:
                 await oplog.raft.join(
-                    server_id, prev_index=prev_index, timeout_s=deadline - trio.current_time()
+                    server_id, prev_index=prev_index, timeout_s=time_left_s(deadline)
                 )
             else:
                 await self._commit_non_voter(server_id, deadline)
@@ -223,9 +224,7 @@ class ClusterMembership:
         """Wait for other changes, because many peers may join at once. They cannot conflict with this."""
         while True:
             try:
-                await self._oplog().raft.add_nonvoter(
-                    server_id, timeout_s=deadline - trio.current_time()
-                )
+                await self._oplog().raft.add_nonvoter(server_id, timeout_s=time_left_s(deadline))
             except ChangeInProgress:
                 if trio.current_time() + _LOG_ADDRESS_S >= deadline:
                     raise
@@ -249,19 +248,19 @@ class ClusterMembership:
         """Have ``leader`` add ``peer``, and remove it again if it does not follow ``leader``."""
         await self._reach(peer, op, timeout_s)
         deadline = trio.current_time() + max(timeout_s - _UNDO_S, timeout_s / 2)
-        described = await self._describe(leader, deadline - trio.current_time())
+        described = await self._describe(leader, time_left_s(deadline))
         if described.error:
             raise PeerNotAdded(
                 f"{peer} was not added: the leader does not answer: {described.error}"
             )
         if str(peer) in described.cluster_peers:
             return
-        await self._connect_to_leader(peer, described, deadline - trio.current_time())
+        await self._connect_to_leader(peer, described, time_left_s(deadline))
         call = RemoteCall(methods.ADD_PEER, peer)
         is_known = False
         try:
             with suppress(OutcomeUnknown):  # the peer follows the leader only if it was added
-                await self._forwarder.call(leader, call, timeout_s=deadline - trio.current_time())
+                await self._forwarder.call(leader, call, timeout_s=time_left_s(deadline))
             problem = await self._wait_until_synced(peer, deadline)
             is_known = True
         except OutcomeUnknown:
@@ -347,7 +346,7 @@ class ClusterMembership:
 
     async def _wait_until_go_peer_follows(self, peer: PeerID, deadline: float) -> str:
         """Do the same for a Go peer, which knows the members once it has the leader's log."""
-        while (left_s := deadline - trio.current_time()) > 0:
+        while (left_s := time_left_s(deadline)) > 0:
             described = await self._describe(peer, left_s)
             if str(peer) in described.cluster_peers:  # It may only know older members yet.
                 return ""
@@ -411,7 +410,7 @@ class ClusterMembership:
             raise raft.no_leader(f"{peer} was not removed: the leader did not answer") from error
 
     async def _check_successor(self, deadline: float, checked: CheckedChange) -> None:
-        raft, left_s = self._oplog().raft, deadline - trio.current_time()
+        raft, left_s = self._oplog().raft, time_left_s(deadline)
         relays = set(self._relay_report().relayed.values())
         staying = set(raft.configuration().ids) - {checked.member}
         is_needed = checked.member == raft.server_id or not relays <= staying
@@ -439,7 +438,7 @@ class ClusterMembership:
         if not described.error and str(peer) not in described.cluster_peers:
             raise NotAMember(f"{peer} is not a member of this cluster")
         call = RemoteCall(methods.RM_PEER, peer)
-        await self._forwarder.call(leader, call, timeout_s=deadline - trio.current_time())
+        await self._forwarder.call(leader, call, timeout_s=time_left_s(deadline))
 
     async def _delete_address(self, peer: PeerID) -> None:
         """Delete the address of ``peer`` from the log; it does no harm if this fails."""

@@ -8,6 +8,7 @@ import trio
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin_protobuf import encode_pin
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import NoLeader, ProposalRefused
 from raft_over_libp2p.oplog import OpLog
 
@@ -32,7 +33,7 @@ async def until_applied(oplog: OpLog[PinState, LogOp], op: LogOp, deadline: floa
     async def sync() -> None:
         await trio.sleep(_USUAL_LAG_S)
         with suppress(NoLeader, ProposalRefused):
-            await raft.wait_for_sync(timeout_s=deadline - trio.current_time())
+            await raft.wait_for_sync(timeout_s=time_left_s(deadline))
         nursery.cancel_scope.cancel()
 
     def is_over() -> bool:

@@ -56,6 +56,7 @@ from node.rpc.limits import MAX_CONCURRENT_CALLS_OUT
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
     NoLeader,
@@ -154,9 +155,9 @@ class PinWriter:
                     "this peer's disk is full, and its copy of the pin is out of date; ask another member"
                 )
         elif new:
-            await self._consensus.log_pin(new, timeout_s=deadline - trio.current_time())
+            await self._consensus.log_pin(new, timeout_s=time_left_s(deadline))
         elif stored:
-            await self._consensus.log_unpin(stored, timeout_s=deadline - trio.current_time())
+            await self._consensus.log_unpin(stored, timeout_s=time_left_s(deadline))
 
     async def change[NewPinT: Pin | None](
         self,
@@ -187,7 +188,7 @@ class PinWriter:
 
     async def write_if_unchanged(self, old: Pin | None, new: Pin | None, deadline: float) -> bool:
         """Make one attempt to replace ``old`` by ``new``. Return False if the pin is another by now."""
-        timeout_s = deadline - trio.current_time()
+        timeout_s = time_left_s(deadline)
         return all(await self._consensus.log_if_unchanged([(old, new)], timeout_s=timeout_s))
 
     async def prepare(self, deadline: float) -> None:
@@ -233,16 +234,16 @@ class PinSender:
         deadline = self._forwarder.deadline_after(timeout_s)
         if forwarded_by is None and not raft.is_disk_full:
             if raft.leader() is None:
-                left_s = min(deadline - trio.current_time(), config.leader_timeout_s)
+                left_s = min(time_left_s(deadline), config.leader_timeout_s)
                 await raft.wait_for_leader(timeout_s=left_s)
             with suppress(ForwardingUnsupported):
-                left_s = min(deadline - trio.current_time(), config.network_timeout_s)
+                left_s = min(time_left_s(deadline), config.network_timeout_s)
                 return await self._oplog.propose(op, timeout_s=left_s)
         async with self._turn(op, deadline):
             return await self._forwarder.run_at_leader(
                 lambda left_s: self._oplog.commit_op(op, timeout_s=left_s),
                 call_to_commit(op),
-                timeout_s=deadline - trio.current_time(),
+                timeout_s=time_left_s(deadline),
                 forwarded_by=forwarded_by,
             )
 
@@ -256,7 +257,7 @@ class PinSender:
         # A peer that loads a snapshot or has a full disk applies nothing, and might not learn the outcome.
         if raft.is_in_sync:
             most_s = math.inf if raft.is_leader else self._config.network_timeout_s
-            left_s = min(deadline - trio.current_time(), most_s)
+            left_s = min(time_left_s(deadline), most_s)
             with suppress(NotLeader, ProposalRefused):  # These say nothing about the condition.
                 await raft.propose_if(
                     write.entry, write.expected_digest, timeout_s=left_s, apply_s=_OWN_STATE_S
@@ -267,7 +268,7 @@ class PinSender:
     async def _send_by_rpc(self, writes: Sequence[Write], deadline: float) -> list[bool]:
         raft = self._raft
         if self.go_turns and raft.leader() is None:  # The need for turns depends on the leader.
-            left_s = min(deadline - trio.current_time(), self._config.leader_timeout_s)
+            left_s = min(time_left_s(deadline), self._config.leader_timeout_s)
             await raft.wait_for_leader(timeout_s=left_s)
         done: dict[int, bool] = {}
         for places in self._requests_of(writes):
@@ -280,7 +281,7 @@ class PinSender:
                     raise conditional.partly_done(error) from error
                 raise
         if done and not raft.is_leader and not raft.is_disk_full:
-            left_s = min(_OWN_STATE_S, deadline - trio.current_time())
+            left_s = min(_OWN_STATE_S, time_left_s(deadline))
             with suppress(NoLeader, ProposalRefused):  # The outcome is known all the same.
                 await raft.wait_for_sync(timeout_s=left_s)
         return [done[place] for place in range(len(writes))]
@@ -310,7 +311,7 @@ class PinSender:
             at_go_leader=partial(
                 conditional.compare_and_send, self._oplog, self._forwarder, writes
             ),
-            timeout_s=deadline - trio.current_time(),
+            timeout_s=time_left_s(deadline),
             forwarded_by=None,
         )
         if len(done) == len(writes):

@@ -10,6 +10,7 @@ from node.consensus.unstored_pins import refuse_mistake
 from node.pinset.stored_state import reading
 from pinstate.log_op import LogOp
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import NotLeader
 from raft_over_libp2p.oplog import OpLog
 
@@ -21,14 +22,14 @@ async def roll_back(oplog: OpLog[PinState, LogOp], state: PinState, deadline: fl
     """Commit the difference to ``state``, and then an empty rollback entry."""
     if not oplog.raft.is_leader:
         raise NotLeader(oplog.raft.leader())
-    await oplog.raft.read_index(timeout_s=deadline - trio.current_time())
+    await oplog.raft.read_index(timeout_s=time_left_s(deadline))
     async for _ in reading(oplog.local_state, _refuse_mistakes(oplog.local_state, state)):
         await trio.lowlevel.checkpoint()
     async for ops in reading(oplog.local_state, _difference(oplog.local_state, state)):
         await trio.lowlevel.checkpoint()
         if ops:
-            await oplog.commit_ops(ops, timeout_s=deadline - trio.current_time())
-    await oplog.rollback(b"", timeout_s=deadline - trio.current_time())
+            await oplog.commit_ops(ops, timeout_s=time_left_s(deadline))
+    await oplog.rollback(b"", timeout_s=time_left_s(deadline))
 
 
 def _refuse_mistakes(current: PinState, wanted: PinState) -> Iterator[None]:

@@ -33,6 +33,7 @@ from node.rpc.wire import PROTOCOL_ID
 from node.swarm.addresses import SwarmAddresses
 from pinstate import pin_protobuf
 from pinstate.pin import Pin
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import ChangeConflict, NotAMember, ProposalRefused
 from raft_over_libp2p.host.errors import DialFailed
 from raft_over_libp2p.types import Index
@@ -220,7 +221,7 @@ async def _add_with_retries(consensus: ServedConsensus, multiaddr: str) -> None:
     deadline = trio.current_time() + _PEER_ADD_S
     while True:
         try:
-            return await consensus.log_add_peer(multiaddr, timeout_s=deadline - trio.current_time())
+            return await consensus.log_add_peer(multiaddr, timeout_s=time_left_s(deadline))
         except ChangeConflict:
             if trio.current_time() + _RETRY_S >= deadline:
                 raise

@@ -26,6 +26,7 @@ from node.rpc.methods import DEMOTE_PEER, NON_VOTERS, PROMOTE_PEER
 from node.rpc.peer_report import RelayReport
 from node.rpc.remote_method import RemoteMethod
 from raft_over_libp2p.core.membership_change import ChangeKind
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ChangeConflict,
     ChangeInProgress,
@@ -87,11 +88,11 @@ class Voters:
                     lambda left_s: attempt(ServerID(str(peer)), trio.current_time() + left_s),
                     RemoteCall(method, peer),
                     at_go_leader=refuse_leader,
-                    timeout_s=deadline - trio.current_time(),
+                    timeout_s=time_left_s(deadline),
                     forwarded_by=forwarded_by,
                 )
             except ChangeInProgress:
-                if forwarded_by is not None or _left_s(deadline) < _LEAST_ATTEMPT_S:
+                if forwarded_by is not None or time_left_s(deadline) < _LEAST_ATTEMPT_S:
                     raise
                 await trio.sleep(_RETRY_S)
 
@@ -100,7 +101,7 @@ class Voters:
     async def _promote(self, member: ServerID, deadline: float) -> None:
         if await self._suffrage_of(member, deadline) is not Suffrage.VOTER:
             kind: Final = ChangeKind.ADD_VOTER
-            await change_voters(self._raft(), kind, member, timeout_s=_left_s(deadline))
+            await change_voters(self._raft(), kind, member, timeout_s=time_left_s(deadline))
 
     async def _demote(self, member: ServerID, deadline: float) -> None:
         raft = self._raft()
@@ -110,7 +111,7 @@ class Voters:
             if member == raft.server_id:
                 client, working = self._forwarder.client, checked.working
                 await check_successor(
-                    raft, client, checked, self._relay_report, timeout_s=_left_s(deadline)
+                    raft, client, checked, self._relay_report, timeout_s=time_left_s(deadline)
                 )
                 voters = sorted(checked.voters, key=lambda voter: (voter not in working, voter))
                 await self._hand_over(voters, deadline)
@@ -120,7 +121,7 @@ class Voters:
 
         if await self._suffrage_of(member, deadline) is not Suffrage.NONVOTER:
             await change_voters(
-                raft, kind, member, timeout_s=_left_s(deadline), before_change=before_change
+                raft, kind, member, timeout_s=time_left_s(deadline), before_change=before_change
             )
 
     async def _hand_over(self, voters: Collection[ServerID], deadline: float) -> NoReturn:
@@ -130,7 +131,7 @@ class Voters:
         for voter in voters:
             if not await self._doubt_about(voter, deadline):
                 try:
-                    await raft.leadership_transfer(voter, timeout_s=_left_s(deadline))
+                    await raft.leadership_transfer(voter, timeout_s=time_left_s(deadline))
                 except OutcomeUnknown as error:
                     raise ProposalRefused(f"{not_done}: {error}") from error
                 raise ChangeInProgress(f"{not_done} yet, but {voter} leads now: try again")
@@ -146,7 +147,7 @@ class Voters:
 
     async def _doubt_about(self, member: ServerID, deadline: float) -> str:
         """Return why ``member`` may not know non-voters, or an empty text if it knows them."""
-        timeout_s = min(_ASK_S, _left_s(deadline))
+        timeout_s = min(_ASK_S, time_left_s(deadline))
         try:
             await NON_VOTERS.call(
                 self._forwarder.client, PeerID.parse(member), None, timeout_s=timeout_s
@@ -156,7 +157,3 @@ class Voters:
         except RpcError as error:
             return f"it does not answer, so it may be a Go peer ({error})"
         return ""
-
-
-def _left_s(deadline: float) -> float:
-    return deadline - trio.current_time()

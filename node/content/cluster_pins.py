@@ -35,6 +35,7 @@ from node.tracker.ownership.temporary_pins import TemporaryPins
 from pinstate.log_op import LogOp
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import OutcomeUnknown, ProposalRefused, RaftError
 
 _AFTER_KEEPING_S: Final = 1.0
@@ -444,7 +445,7 @@ class ClusterPins:
         parts = await parts_of(root, pinset_of(self._consensus), index, self._ipfs, force=force)
         for removed, pin in enumerate([*parts, root]):
             try:
-                await self._consensus.log_unpin(pin, timeout_s=deadline - trio.current_time())
+                await self._consensus.log_unpin(pin, timeout_s=time_left_s(deadline))
             except RaftError as error:
                 if not removed:
                     raise

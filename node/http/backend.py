@@ -81,7 +81,7 @@ class Backend:
         options = pin_options(query, defaults=defaults, now_ns=0)
         if options.expire_at is None:
             return options.replace(timestamp=time.time_ns())
-        timeout_s = timeout_s or self.timeout_of(query)
+        timeout_s = self.timeout_of(query) if timeout_s is None else timeout_s
         given_ns = options.expire_at if query.get("expire-at") else 0
         now_ns = await self.pins.time_for_expiry(given_ns, timeout_s=timeout_s)
         return pin_options(query, defaults=defaults, now_ns=now_ns)

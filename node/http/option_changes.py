@@ -28,6 +28,7 @@ from node.http.json_objects import JSONObject, other_names_json
 from node.http.pin_options import amend_of, changed_options, flag, given_fields, with_given_options
 from pinstate.pin import NANOSECONDS_PER_S, Pin
 from pinstate.pin_json import pin_to_json
+from raft_over_libp2p.deadlines import time_left_s
 
 _LIMITS: Final = frozenset({"expire_at", "replication_factor_min", "replication_factor_max"})
 """The options with which an upload can ask for less than the pin has."""
@@ -65,7 +66,7 @@ class OptionChanges:
             deadline = trio.current_time() + timeout_s
             await self._pins.latest_state(timeout_s=timeout_s)
             if expiries := [p.expire_at for p in map(self._pins.find, cids) if p and p.expire_at]:
-                left_s = deadline - trio.current_time()
+                left_s = time_left_s(deadline)
                 self._now_ns = await self._pins.time_for_expiry(min(expiries), timeout_s=left_s)
         return self._amend
 
@@ -125,6 +126,6 @@ class OptionChanges:
             raise APIError(400, "pin-update takes the options of another pin, and cannot keep any")
         deadline = trio.current_time() + timeout_s
         amend = await self.prepare([pin.cid], timeout_s)
-        written = await write(pin, timeout_s=deadline - trio.current_time(), amend=amend)
+        written = await write(pin, timeout_s=time_left_s(deadline), amend=amend)
         own = self._seen[pin.cid][0].name
         return pin_to_json(pin_names.seen_as(written, own)) | self.report(written)

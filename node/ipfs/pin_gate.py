@@ -34,6 +34,7 @@ import trio
 
 from node.errors import NO_CAUSE, Cause, IPFSError
 from node.ipfs.awaited_pins import AwaitedPins
+from raft_over_libp2p.deadlines import time_left_s
 
 TURN_S: Final = 30.0
 """How long a removal waits for earlier removals."""
@@ -216,7 +217,7 @@ class PinGate:
             with _in_time(patience_s, _UPLOAD_RUNS):
                 await self._uploads.until_empty()
             with self._pushes.closed():
-                with _in_time(max(0, deadline - trio.current_time()), _UPLOAD_RUNS):
+                with _in_time(time_left_s(deadline), _UPLOAD_RUNS):
                     await self._pushes.until_empty()
                 await trio.sleep_until(self._pushes.ended_at + commit_s)
                 yield

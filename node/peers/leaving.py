@@ -35,6 +35,7 @@ from node.peers.absence_note import Absence, AbsenceNote
 from node.peers.removal_proof import is_removed
 from node.rpc.asking import ask_description
 from node.rpc.client import RpcClient
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ChangeConflict,
     NoLeader,
@@ -156,7 +157,7 @@ async def _prepare(consensus: Consensus, deadline: float) -> None:
 
 def _left_s(deadline: float) -> float:
     """Let a call time out before the deadline, so that its error says whether it may have been done."""
-    return deadline - trio.current_time() - _RETRY_S
+    return time_left_s(deadline - _RETRY_S)
 
 
 def _knows_removal(consensus: Consensus) -> bool:

@@ -46,6 +46,7 @@ from node.rpc.remote_method import Method
 from node.work.backoff import Backoff
 from node.work.task import TaskFailed
 from node.work.worker import Worker
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ChangeConflict,
     NoLeader,
@@ -220,7 +221,7 @@ class Takeover:
         async with self._turns.turn(self, deadline):
             for _ in range(_MAX_SYNCS):
                 last_index = raft.last_index
-                await raft.wait_for_sync(timeout_s=deadline - trio.current_time())
+                await raft.wait_for_sync(timeout_s=time_left_s(deadline))
                 if raft.last_index == last_index:
                     break
             if self._go_reign() != reign or not may_begin() or not raft.depose_leader():

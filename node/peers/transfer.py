@@ -16,6 +16,7 @@ from node.rpc.client import RpcClient
 from node.rpc.error_codes import decode_error
 from node.rpc.errors import CallNotSent, CallOutcomeUnknown, MethodMissing, RemoteError
 from node.rpc.methods import TRANSFER_LEADERSHIP
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ChangeConflict,
     NoLeader,
@@ -55,16 +56,16 @@ class LeadershipTransfer:
         while (leader != target) if target else (leader == first):
             try:
                 with self._takeover.choosing(target, raft.current_term + 1):
-                    return await self._ask(leader, target, _left_s(deadline))
+                    return await self._ask(leader, target, time_left_s(deadline))
             except (NotLeader, NoLeader, CallNotSent) as error:
                 # Followers name a stopped or restarted leader until the next election. The refusal of
                 # another peer that does not lead arrives as ``NoLeader``.
-                if _left_s(deadline) < 2 * _PAUSE_S:
+                if time_left_s(deadline) < 2 * _PAUSE_S:
                     if not isinstance(error, CallNotSent):
                         raise
                     raise ProposalRefused(f"leadership was not transferred: {error}") from error
             await trio.sleep(_PAUSE_S)
-            leader = PeerID.parse(await raft.wait_for_leader(timeout_s=_left_s(deadline)))
+            leader = PeerID.parse(await raft.wait_for_leader(timeout_s=time_left_s(deadline)))
         with self._takeover.choosing(target, raft.current_term):
             return leader
 
@@ -86,7 +87,3 @@ class LeadershipTransfer:
             raise decode_error(str(error)) from error
         await self._takeover.take_now(timeout_s=timeout_s)
         return self._consensus.peer_id
-
-
-def _left_s(deadline: float) -> float:
-    return max(deadline - trio.current_time(), 0)

@@ -8,6 +8,7 @@ import trio
 
 from node import limits
 from pinstate.pin import NANOSECONDS_PER_S
+from raft_over_libp2p.deadlines import time_left_s
 
 TOLERANCE_NS: Final = round(limits.CLOCK_TOLERANCE_S * NANOSECONDS_PER_S)
 _JUMP_NS: Final = NANOSECONDS_PER_S
@@ -73,7 +74,7 @@ class PinClock:
         The wait takes at most half of the time until ``deadline``, so that the caller's write does not fail.
         """
         if self.compare:
-            await self.compare(min(limits.CLOCK_WAIT_S, (deadline - trio.current_time()) / 2))
+            await self.compare(min(limits.CLOCK_WAIT_S, time_left_s(deadline) / 2))
 
 
 def elapsed_ns() -> int:

@@ -49,6 +49,7 @@ from node.work.worker import Worker
 from pinstate.log_op import LogOp, LogOpType
 from pinstate.pin import Pin
 from pinstate.state import PinState
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import DiskFull, NotAMember, ProposalRefused, StorageError
 
 _RECOVERABLE: Final = (
@@ -306,7 +307,7 @@ class IPFSTracker:
             is_due = self._scheduler.restart(cid) or info.status & _RECOVERABLE
             return self._retry(cid) if is_due else info
         self._scheduler.retry(cid)
-        await self.verify([cid], max_age_s=0, wait_s=max(0, until - trio.current_time()))
+        await self.verify([cid], max_age_s=0, wait_s=time_left_s(until))
         return await self.status(cid)
 
     def recover_all(self) -> AsyncIterator[PinInfo]:

@@ -5,6 +5,7 @@ import trio
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.membership_change import ChangeKind, MembershipChange
 from raft_over_libp2p.core.ready import Role
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import ChangeConflict, OutcomeUnknown, PeerNotAdded, RaftError
 from raft_over_libp2p.raft.driver import Driver
 from raft_over_libp2p.types import Index, ServerID
@@ -65,7 +66,7 @@ async def _remove_if_foreign(
 ) -> None:
     """Remove a learner of another cluster, whose address the leader did not know before it added it."""
     try:
-        await check_new_member(driver, member, deadline - trio.current_time())
+        await check_new_member(driver, member, time_left_s(deadline))
     except PeerNotAdded as refusal:
         removal = MembershipChange(ChangeKind.REMOVE_SERVER, member)
         try:

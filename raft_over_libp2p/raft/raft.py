@@ -30,6 +30,7 @@ from raft_over_libp2p.core.interfaces import Random
 from raft_over_libp2p.core.membership import PlacedConfiguration
 from raft_over_libp2p.core.membership_change import ChangeKind, MembershipChange
 from raft_over_libp2p.core.ready import LeaderChanged, Role, RoleChanged
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.deprecation import warn_deprecated
 from raft_over_libp2p.errors import (
     ChangeConflict,
@@ -706,7 +707,7 @@ class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
             await self.check_new_member(server_id, timeout_s=timeout_s / 4)
         # A change needs a committed entry of this term (thesis 4.1) and a majority that answers.
         # Without them nothing is appended.
-        await self.verify_leader(timeout_s=round(deadline - trio.current_time(), 3))
+        await self.verify_leader(timeout_s=round(time_left_s(deadline), 3))
         member = ServerID(str(server_id))
         change = MembershipChange(kind, member, address or self.configuration().address(member))
         return await self._driver.change_membership(change, prev_index, deadline)
@@ -807,7 +808,7 @@ class Raft[Op, Result](deprecated_calls.DeprecatedCalls):
         deadline = trio.current_time() + timeout_s
         while (core := self.status().core).snapshot_index < applied:
             # The snapshot that is already being written may be older, so this can take two of them.
-            await self.snapshot(timeout_s=deadline - trio.current_time())
+            await self.snapshot(timeout_s=time_left_s(deadline))
         with trio.move_on_at(deadline):
             snapshots = self._driver.snapshots
             return await snapshots.open_snapshot(core.snapshot_index, core.snapshot_term)

@@ -6,6 +6,7 @@ import trio
 
 from raft_over_libp2p import limits
 from raft_over_libp2p.core.ready import LeaderChanged
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import (
     ForwardingUnsupported,
     NoLeader,
@@ -52,7 +53,7 @@ async def with_retries[T](
         with trio.move_on_at(deadline):
             await _wait_to_retry(driver.published, tried)
         driver.check_running()
-        left_s = deadline - trio.current_time()
+        left_s = time_left_s(deadline)
         if left_s < limits.RETRY_S:  # An attempt that times out has an unknown outcome.
             why = why if driver.published.leader else ""
             raise no_leader(driver, f"no leader was available within {timeout_s:.3g} s{why}")

@@ -20,6 +20,7 @@ from raft_over_libp2p.core.messages import (
     InstallSnapshotRequest,
     Request,
 )
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import RemoteProtocolError
 from raft_over_libp2p.limits import MAX_WRITER_QUEUE_BYTES, READY_SOON_S, ROUND_TRIP_SAMPLES
 from raft_over_libp2p.transport.interface import Deliver, Link, SnapshotExchange, UntilReady
@@ -460,7 +461,7 @@ class _LaneStream:
         return self._waiting[0].deadline if self._waiting else float("inf")
 
     def _time_left_s(self) -> float:
-        return max(0.0, self._deadline() - trio.current_time())
+        return time_left_s(self._deadline())
 
     def _refuse(self, error: Exception) -> None:
         if self._protocol is GO:

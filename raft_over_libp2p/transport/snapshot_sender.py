@@ -14,6 +14,7 @@ import trio
 
 from raft_over_libp2p.core.events import CallFailed, ResponseReceived
 from raft_over_libp2p.core.messages import ErrorResponse, InstallSnapshotRequest
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.errors import RemoteProtocolError, StorageError
 from raft_over_libp2p.limits import (
     MAX_SNAPSHOT_PAUSE_S,
@@ -175,4 +176,4 @@ class SnapshotSender:
         return CallFailed(self._call, "the peer closed the stream without a response")
 
     def _time_left_s(self) -> float:
-        return max(0.0, self._scope.deadline - trio.current_time())
+        return time_left_s(self._scope.deadline)

@@ -26,6 +26,7 @@ from libp2p.stream_muxer.exceptions import MuxedStreamEOF
 from libp2p.stream_muxer.mplex.mplex import Mplex
 from multiaddr import Multiaddr
 
+from raft_over_libp2p.deadlines import time_left_s
 from raft_over_libp2p.transport.boundary import Boundary, describe
 from raft_over_libp2p.transport.host_checks import (
     CLOSE_TIMEOUT_S,
@@ -429,7 +430,7 @@ class HostAdapter:
             return stream
         deadline = trio.current_time() + timeout_s
         failure = f"timed out opening a {what} after {timeout_s:g} s"
-        while (left_s := deadline - trio.current_time()) > 0:
+        while (left_s := time_left_s(deadline)) > 0:
             await self.connect(peer, left_s)
             with trio.move_on_at(deadline):
                 stream = await self._open_lazily(peer, protocol) if is_lazy else None

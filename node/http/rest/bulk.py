@@ -43,6 +43,7 @@ from node.http.roles import require_role
 from node.rpc.asking import call_each
 from node.work.batches import batched
 from pinstate.pin_json import pin_from_json
+from raft_over_libp2p.deadlines import time_left_s
 
 _RETRY_EVERY_S: Final = 0.5
 """An election takes about a second."""
@@ -159,7 +160,7 @@ async def _result(line: _Line, change: _Change, timeout_s: float) -> JSONObject:
         try:
             fields = _parse(line.text)
             result["cid"] = fields.get("cid")
-            details = await change(fields, deadline - trio.current_time())
+            details = await change(fields, time_left_s(deadline))
         except EXPECTED_ERRORS as error:
             failure = Failure.of(error)
         else:

@@ -22,6 +22,7 @@ from node.http.errors import APIError, bad_request
 from node.http.json_objects import JSONObject, StreamResponse, json_response, parse_object
 from node.http.request_notes import note_subject
 from node.rpc.peer_description import PeerDescription
+from raft_over_libp2p.deadlines import time_left_s
 
 _EXPECTED_BODY: Final = (
     'the body must be {"peer_multiaddress": "/ip4/.../tcp/.../p2p/12D3Koo..."} or'
@@ -92,9 +93,9 @@ class PeerHandlers:
         await self._backend.consensus.check_removal(peer, timeout_s=timeout_s)
         # Move its pins while it can still provide the content, as IPFS Cluster does. The members move
         # the rest after the removal.
-        with trio.move_on_after((deadline - trio.current_time()) / 2):
+        with trio.move_on_after(time_left_s(deadline) / 2):
             await self._backend.content.repinning.vacate(peer)
-        await self._backend.consensus.log_rm_peer(peer, timeout_s=deadline - trio.current_time())
+        await self._backend.consensus.log_rm_peer(peer, timeout_s=time_left_s(deadline))
 
     async def _set_vote(self, request: Request) -> Response:
         peer = parse_peer_id(request.path_params["peer"])

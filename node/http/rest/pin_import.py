@@ -26,6 +26,7 @@ from node.http.pin_options import check_expiry, flag, pin_of_json, with_given_op
 from pinstate.pin import Pin, PinMode, PinType
 from pinstate.pin_json import pin_from_json
 from pinstate.pin_protobuf import decode_pin, encode_pin
+from raft_over_libp2p.deadlines import time_left_s
 
 
 class PinImport:
@@ -62,14 +63,16 @@ class PinImport:
         if self._keeps_options(fields):
             await self._add_to_stored(pin, fields, listed, deadline)
         elif "expected" in fields:
-            await self._correct(fields["expected"], pin, _left_s(deadline))
+            await self._correct(fields["expected"], pin, time_left_s(deadline))
         else:
             amend = None if pin.pin_update else _whole
-            await self._pins.pin(pin, timeout_s=_left_s(deadline), amend=amend, listed=listed)
+            await self._pins.pin(pin, timeout_s=time_left_s(deadline), amend=amend, listed=listed)
 
     async def _check_expiry(self, pin: Pin, deadline: float) -> None:
         if pin.expire_at:
-            now_ns = await self._pins.time_for_expiry(pin.expire_at, timeout_s=_left_s(deadline))
+            now_ns = await self._pins.time_for_expiry(
+                pin.expire_at, timeout_s=time_left_s(deadline)
+            )
             check_expiry(pin, now_ns)
 
     async def _add_to_stored(
@@ -84,11 +87,11 @@ class PinImport:
             new = with_given_options(stored, pin, fields, self._query)
             return new.replace(pin_update=None)
 
-        stored = await self._pins.ensure(pin, timeout_s=_left_s(deadline), listed=listed)
+        stored = await self._pins.ensure(pin, timeout_s=time_left_s(deadline), listed=listed)
         new = self._pins.decided(pin, stored, amend, listed)
         if new != stored.replace(pin_update=None):
             await self._check_expiry(new, deadline)
-            await self._pins.pin(new, timeout_s=_left_s(deadline), amend=amend, listed=listed)
+            await self._pins.pin(new, timeout_s=time_left_s(deadline), amend=amend, listed=listed)
 
     def _keeps_options(self, fields: JSONObject) -> bool:
         return not (fields.get("type") or "expected" in fields or self._options.pin_update)
@@ -110,7 +113,7 @@ class PinImport:
         deadline = trio.current_time() + timeout_s
         now_ns = await self._pins.time_for_date(deadline)
         new = new.replace(timestamp=date_of(new, old, old, now_ns) if self._keeps_dates else now_ns)
-        await self._write_over(old, new, _left_s(deadline))
+        await self._write_over(old, new, time_left_s(deadline))
 
     async def _write_exact(self, fields: JSONObject, timeout_s: float) -> None:
         if "expected" not in fields or not fields.get("type"):
@@ -146,10 +149,6 @@ class PinImport:
 def _whole(pin: Pin, _stored: Pin | None) -> Pin:
     """Keep no stored option, because an exported pin gives them all."""
     return pin
-
-
-def _left_s(deadline: float) -> float:
-    return deadline - trio.current_time()
 
 
 def _as_listed(fields: JSONObject) -> Pin:

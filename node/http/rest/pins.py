@@ -36,6 +36,7 @@ from pinstate.pin_lines import json_lines
 from pinstate.state import PinState
 from raft_over_libp2p.core.ready import Role
 from raft_over_libp2p.core.status import CoreStatus
+from raft_over_libp2p.deadlines import time_left_s
 
 _NOT_PINNED: Final = "pin is not part of the pinset"
 _PIN_PATH: Final = re.compile(rf"({KEEP_NAMES_PATH}|)/pins/((?:Qm|b)\w+)")
@@ -105,7 +106,7 @@ class PinHandlers:
             options = await self._backend.pin_options(query)
             timeout_s = self._backend.timeout_of(query)
             if options.expire_at:  # An expiry depends on the time of the request.
-                return options, timeout_s - (trio.current_time() - began), amend_of(query)
+                return options, time_left_s(began + timeout_s), amend_of(query)
             parsed = options, timeout_s, amend_of(query)
             self._last_query = {(start, text): parsed}
         return parsed

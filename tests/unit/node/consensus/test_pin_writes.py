@@ -22,7 +22,7 @@ from node.rpc.server import RpcServer
 from node.rpc.wire import PROTOCOL_ID
 from pinstate import Pin
 from pinstate.state import PinState
-from raft_over_libp2p import OutcomeUnknown, ProposalRefused, RaftError
+from raft_over_libp2p import NoLeader, OutcomeUnknown, ProposalRefused, RaftError
 from raft_over_libp2p.core.messages import ForwardRequest
 from tests.support.node.cluster_fakes import Member, MetricStore
 from tests.support.node.world import PEERS, World, pin, serve, three_peers
@@ -389,3 +389,24 @@ async def test_outcome_is_unknown_if_this_peer_stops_during_a_request(autojump_c
 
         with pytest.raises(OutcomeUnknown, match="shut down"):
             await follower.log_if_unchanged([(None, A)])
+
+
+async def test_write_whose_time_runs_out_without_a_leader_does_not_stop_the_peer(
+    autojump_clock,
+) -> None:
+    """The second write waits for the first in a task of the peer, where only Raft's errors are expected."""
+    async with three_peers() as world:
+        follower = world.followers[0]
+        Member(consensus=follower, monitor=MetricStore(dict.fromkeys(PEERS, 1))).content()
+        world.cut_off(follower.peer_id)
+        await trio.sleep(5)
+        autojump_clock.rate = 1  # On a clock that only jumps, no step begins after its deadline.
+
+        async def write(new: Pin, timeout_s: float) -> None:
+            with pytest.raises(NoLeader):
+                await follower.log_if_unchanged([(None, new)], timeout_s=timeout_s)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(write, A, 3)
+            await trio.sleep(1)
+            await write(B, 0.01)

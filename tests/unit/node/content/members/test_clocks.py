@@ -17,6 +17,14 @@ from tests.unit.node.content.replication.rounds_rig import CID
 DAY_S = 86400
 
 
+async def test_write_past_its_deadline_does_not_compare_clocks(autojump_clock) -> None:
+    clock = Member().answer_statuses().content().clocks.pin_clock
+
+    await clock.check(deadline=trio.current_time() - 1)
+
+    assert clock.reference is None
+
+
 async def test_clock_of_a_non_voter_makes_no_majority(autojump_clock) -> None:
     member = Member(clock_offsets_s={OWN: DAY_S, OTHER: 1, THIRD: DAY_S}).answer_statuses()
     member.consensus.non_voters.add(THIRD)
