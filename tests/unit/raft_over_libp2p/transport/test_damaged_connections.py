@@ -123,9 +123,9 @@ async def test_damage_at_each_stage_raises_only_our_errors(kind: str, seed: int)
     """Both hosts go on, no wrong byte is read, and a later call works."""
     rng, sizes = Random(f"{kind} {seed}"), await sizes_of_stages(kind)
     cases = [(s, draw(rng, fault, sizes[s])) for s, fault in itertools.product(STAGES, FAULTS)]
-    # All cases run in one event loop, and py-libp2p's QUIC is CPU-heavy. With twelve QUIC cases at once, a slow
-    # machine answers later than ``SHORT_S``, so ``close_dead_connections`` closes healthy connections.
-    at_once = trio.CapacityLimiter(2 if kind == "quic" else len(cases))
+    # All cases run in one event loop, and stock py-libp2p hosts are CPU-heavy. With twelve cases at
+    # once, a slow machine answers later than ``SHORT_S``, so healthy connections time out or are closed.
+    at_once = trio.CapacityLimiter(2 if kind in STOCK_KINDS else len(cases))
 
     async def run(damaged: object, damage: Damage) -> None:
         log.info("%s: %s", damaged.__name__, damage)
