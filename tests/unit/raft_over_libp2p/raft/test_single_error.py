@@ -1,4 +1,4 @@
-"""A block with a nursery raises its one error, and no group."""
+"""``single_error`` unwraps an exception group that holds one error, also if the caller is cancelled."""
 
 import pytest
 import trio
