@@ -213,6 +213,8 @@ async def test_slow_answer_arrives(
         stream = await one.new_stream(two.get_id(), [ECHO])
         await stream.write(b"question")
         await getattr(stream, closing)()
+        # A clock that stands still cancels a read only while it waits. The next test covers other moments.
+        mock_clock.rate = 0
         mock_clock.autojump_threshold = 0.005
         answer = None
         while answer is None:
@@ -220,8 +222,27 @@ async def test_slow_answer_arrives(
             with trio.move_on_after(read_s):
                 answer = await stream.read(4)
         mock_clock.autojump_threshold = float("inf")
+        mock_clock.rate = 1
 
         assert b"late" == answer
+
+
+@on_both_hosts("a cancelled read can lose its data")
+async def test_read_that_is_cancelled_at_any_step_loses_nothing(open_host: OpenHost) -> None:
+    async def cancel_after(steps: int, scope: trio.CancelScope) -> None:
+        for _ in range(steps):
+            await trio.lowlevel.checkpoint()
+        scope.cancel()
+
+    async with connected(open_host, answer_and_close) as (one, two):
+        stream = await one.new_stream(two.get_id(), [ECHO])
+        received = await stream.read(4)
+        for steps in range(20):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(cancel_after, steps, nursery.cancel_scope)
+                received += await stream.read(4)
+
+        assert ANSWER == received + await read_to_the_end(stream)
 
 
 async def answer_and_close(stream: INetStream) -> None:
