@@ -65,7 +65,8 @@ class Tracker:
         while True:
             try:
                 async with self.slots:
-                    with trio.fail_after(ATTEMPT_S):
+                    # Kubo's fetch can stall for 45 s while a new one succeeds, so start with 10 s.
+                    with trio.fail_after(min(10 * pause_s, ATTEMPT_S)):
                         return await attempt()
             except (httpx.HTTPError, trio.TooSlowError) as error:
                 log.warning("%s failed, next attempt in %d s: %r", what, pause_s, error)

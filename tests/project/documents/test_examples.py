@@ -1,8 +1,12 @@
-"""Runs the examples with the commands that their first lines give."""
+"""Runs the examples with the commands that their first lines give, and the small cluster's retries."""
 
+import runpy
 import subprocess
 import sys
 from pathlib import Path
+
+import pytest
+import trio
 
 from tests.support.paths import PROJECT
 from tests.support.processes.daemons import made_peers
@@ -43,3 +47,20 @@ def test_pin_over_http_example_pins_a_file(tmp_path: Path) -> None:
         out = run("examples/pin_over_http.py", str(tmp_path / "hello.txt"), daemon.url)
 
     assert "bafkreibm6jg3ux5qumhcn2b3flc3tyu6dmlb4xa7u5bf44yegnrjhc4yeq hello.txt\n" == out
+
+
+@pytest.mark.parametrize(
+    ("needs_s", "within_s"), [([3600, 1], 15), (4 * [59], 140)], ids=["stalled", "slow"]
+)
+async def test_small_cluster_repeats_a_stalled_fetch_soon_and_lets_a_slow_one_finish(
+    needs_s: list[int], within_s: int, autojump_clock
+) -> None:
+    tracker = runpy.run_path(str(PROJECT / "examples/small_cluster.py"))["Tracker"]("", None, None)
+    durations_s = iter(needs_s)
+
+    async def fetch() -> None:
+        await trio.sleep(next(durations_s))
+
+    await tracker.retry("the fetch", fetch)
+
+    assert trio.current_time() < within_s
