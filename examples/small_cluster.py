@@ -65,7 +65,7 @@ class Tracker:
         while True:
             try:
                 async with self.slots:
-                    # Kubo's fetch can stall for 45 s while a new one succeeds, so start with 10 s.
+                    # Early attempts time out sooner, because a new request ends a stall of Bitswap.
                     with trio.fail_after(min(10 * pause_s, ATTEMPT_S)):
                         return await attempt()
             except (httpx.HTTPError, trio.TooSlowError) as error:

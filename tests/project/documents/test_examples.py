@@ -1,4 +1,4 @@
-"""Runs the examples with the commands that their first lines give, and the small cluster's retries."""
+"""Tests the programs in ``examples/``. Most tests run the command in the program's docstring."""
 
 import runpy
 import subprocess

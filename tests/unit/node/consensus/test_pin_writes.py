@@ -394,7 +394,7 @@ async def test_outcome_is_unknown_if_this_peer_stops_during_a_request(autojump_c
 async def test_write_whose_time_runs_out_without_a_leader_does_not_stop_the_peer(
     autojump_clock,
 ) -> None:
-    """Writes are sent by a background task, in which any error but a ``RaftError`` stops the peer."""
+    """An expired write must fail with a ``RaftError``. Any other error in its task stops the peer."""
     async with three_peers() as world:
         follower = world.followers[0]
         Member(consensus=follower, monitor=MetricStore(dict.fromkeys(PEERS, 1))).content()

@@ -213,7 +213,8 @@ async def test_slow_answer_arrives(
         stream = await one.new_stream(two.get_id(), [ECHO])
         await stream.write(b"question")
         await getattr(stream, closing)()
-        # A clock that stands still cancels a read only while it waits. The next test covers other moments.
+        # A stock host loses data if a read times out just after it took that data. With a rate of 0,
+        # time advances only when all tasks are blocked, so only a read without data can time out.
         mock_clock.rate = 0
         mock_clock.autojump_threshold = 0.005
         answer = None

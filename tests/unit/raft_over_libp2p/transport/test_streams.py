@@ -63,7 +63,7 @@ def no_collection() -> Iterator[None]:
 @pytest.mark.usefixtures("no_collection")
 @pytest.mark.parametrize("kind", ["own", "noise"])
 async def test_failed_write_frees_its_data_without_the_garbage_collector(kind: str) -> None:
-    """A leader that kept such data would grow with each batch that it fails to send to a follower."""
+    """If a failed write kept its buffer, a leader's memory would grow while a follower is stalled."""
     async with running_host(kind) as one, running_host(kind) as two:
         HostAdapter(two).serve(echo)
         know(one, id_of(two), *two.get_transport_addrs())
